@@ -1,7 +1,5 @@
 """The API's ASGI application, which routes each request and adds the headers common to all responses."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Set
 from functools import cache, cached_property, partial
 from importlib import import_module

@@ -1,7 +1,5 @@
 """Collects all HTTP routes and WebSocket routes of the API."""
 
-from __future__ import annotations
-
 from functools import cache
 
 from api.dispatch.call import Call

@@ -6,8 +6,6 @@ Reads use the node's replica of the cluster state, and changes go through the Ra
 has, such as logs and images, is fetched through `NodeRpc`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Protocol

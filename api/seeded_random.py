@@ -4,8 +4,6 @@ A write handler must take the IDs and secrets that appear in its response from `
 nonce.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import itertools

@@ -1,7 +1,5 @@
 """The API's HTTP server. It uses Hypercorn's protocols with our own connections (api/http/hypercorn_fixes)."""
 
-from __future__ import annotations
-
 import logging
 import sys
 from collections.abc import AsyncIterable, Awaitable, Callable, Sequence

@@ -3,8 +3,6 @@
 It is imported lazily, and no module that the daemon imports at startup depends on Quart.
 """
 
-from __future__ import annotations
-
 import traceback
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Any

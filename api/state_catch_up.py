@@ -8,8 +8,6 @@ A read must stay cheap and must work without a leader. A read therefore contacts
 unapplied log entries, or if the read is about to be rejected (for example, with 404).
 """
 
-from __future__ import annotations
-
 import copy
 import math
 from collections.abc import Awaitable, Callable

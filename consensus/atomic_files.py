@@ -3,8 +3,6 @@
 By default, only the owner can read the new file.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import sys

@@ -8,8 +8,6 @@ system clock, as in the CLI and in tests. Code that deletes data by age uses `ex
 `get_steps` to the retention period.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 import time

@@ -8,8 +8,6 @@ Invariant: a timestamp that lies in several periods is converted to the latest o
 can only delay a deletion.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 TOLERANCE_S = 10.0

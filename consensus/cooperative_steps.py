@@ -1,7 +1,5 @@
 """Splits long computations into generator steps, so that the event loop can run other tasks between them."""
 
-from __future__ import annotations
-
 from collections.abc import Generator, Iterable, Iterator
 from itertools import islice
 from typing import TypeVar

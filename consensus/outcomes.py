@@ -3,8 +3,6 @@
 A rejection (`Refusal`) is a value and not an exception, because all nodes must agree on it.
 """
 
-from __future__ import annotations
-
 import enum
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """The entry point of ``python -m hivemind`` and of the ``hivemind`` command."""
 
-from __future__ import annotations
-
 import gc
 
 

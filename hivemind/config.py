@@ -6,8 +6,6 @@ the values that it accepts. An invalid or unknown setting raises a ConfigError t
 and the valid values.
 """
 
-from __future__ import annotations
-
 import os
 import secrets
 import sys

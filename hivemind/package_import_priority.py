@@ -5,8 +5,6 @@ Otherwise, Python would first find a folder `api` on PYTHONPATH, or a `consensus
 runs in other people's programs.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Sequence

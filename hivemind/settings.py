@@ -1,7 +1,5 @@
 """Defines the daemon's settings: the name, parser, valid values and help text of each."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 import shlex

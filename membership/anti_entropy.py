@@ -8,8 +8,6 @@ If the peer reports a member as dead that is alive in the local table, the membe
 still refute the claim.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 

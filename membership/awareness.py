@@ -5,8 +5,6 @@ member keeps a score, which is 0 while it is healthy. A failed probe, a missing 
 raises the score; a successful probe lowers it. The probe interval and timeout are multiplied by score + 1.
 """
 
-from __future__ import annotations
-
 
 class Awareness:
     """The local health score, from 0 (healthy) to `multiplier_max - 1`."""

@@ -4,8 +4,6 @@ Queues are bounded by coalescing: only the newest change of each kind is kept pe
 instead only the latest 1,000 are kept.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 

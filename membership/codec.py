@@ -7,8 +7,6 @@ Exchanges (request and response over a stream) are not encrypted here, because t
 authenticated.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

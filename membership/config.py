@@ -4,8 +4,6 @@ The defaults are those of memberlist (`config.go`, `DefaultLANConfig`, `DefaultW
 compared. Reconnecting and reaping, which memberlist leaves to Serf, follow Serf's defaults.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from membership.codec import MIN_PACKET_BYTES

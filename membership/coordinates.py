@@ -7,8 +7,6 @@ trip from a member to the core of the network, which is part of every path. The 
 NSDI 2007) corrects errors that the space cannot express. A weak pull towards the origin prevents drift.
 """
 
-from __future__ import annotations
-
 import math
 import struct
 from collections import deque

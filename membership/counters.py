@@ -1,7 +1,5 @@
 """Mutable metrics counters of the SWIM state machine. `health.py` takes immutable snapshots of them."""
 
-from __future__ import annotations
-
 import msgspec
 
 

@@ -4,8 +4,6 @@ Each member sends each update O(log n) times, which reaches all members with hig
 least often goes first; ties go to the newest. An update about a member replaces older updates about the same member.
 """
 
-from __future__ import annotations
-
 import math
 
 SMALLEST_MESSAGE_BYTES = 5

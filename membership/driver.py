@@ -5,8 +5,6 @@ immediately and without blocking: datagrams go through a bounded queue, and exch
 stream) run as tasks in the driver's nursery.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager

@@ -1,7 +1,5 @@
 """Effects returned by the SWIM state machine, `Swim.handle`. The driver or a simulator performs them."""
 
-from __future__ import annotations
-
 from typing import TypeAlias
 
 from msgspec import Struct

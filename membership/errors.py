@@ -13,8 +13,6 @@ MembershipError
 ```
 """
 
-from __future__ import annotations
-
 
 class MembershipError(Exception):
     """Base class of all membership errors."""

@@ -7,8 +7,6 @@ a member that gossip missed receives them late. A member does not receive events
 Events may arrive in any order. An event from an unknown author is dropped, and arrives again with a push-pull.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from membership.codec import encode_message

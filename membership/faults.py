@@ -3,8 +3,6 @@
 Faults come from a seeded random generator. The in-memory network and the SWIM simulator both use this module.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import msgspec

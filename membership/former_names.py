@@ -1,7 +1,5 @@
 """Backward compatibility for keyword parameters that were renamed after a release."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import wraps
 from typing import ParamSpec, TypeVar

@@ -9,8 +9,6 @@ together. Vitals rounds are rate-limited, because in a large cluster some member
 limit, vitals travel mostly on probes and acks.
 """
 
-from __future__ import annotations
-
 import math
 
 from membership.config import SwimConfig

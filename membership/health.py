@@ -1,7 +1,5 @@
 """Metrics of the local gossip member, as exposed to the application."""
 
-from __future__ import annotations
-
 import msgspec
 
 from membership.member import MemberState

@@ -1,7 +1,5 @@
 """Inputs to the SWIM state machine, `Swim.handle`: packets, timers and application calls."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TypeAlias
 

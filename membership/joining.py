@@ -1,7 +1,5 @@
 """Tracks in-progress `Membership.join` calls until each peer has responded or failed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 import msgspec

@@ -6,8 +6,6 @@ is used only once all members have it, and removed only once no member uses it. 
 their own encryption, so they also reach members with an outdated keyring.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import TypeAlias

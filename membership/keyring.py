@@ -5,8 +5,6 @@ remove the old one from every member. Between these steps, each member can decry
 counts its rotations (`generation`), which shows whose keyring is newer if two members use different keys.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

@@ -9,8 +9,6 @@ When a member is reaped (removed from the table), its last incarnation is kept a
 message cannot resurrect it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from enum import IntEnum
 from typing import TypeAlias

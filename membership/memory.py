@@ -1,7 +1,5 @@
 """In-memory datagram and stream networks for testing `Membership` under trio's virtual clock."""
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Awaitable, Callable
 from typing import TypeAlias

@@ -4,8 +4,6 @@ Packets carry `Message`s (SWIM §3 and §4.2, Lifeguard §IV), and exchanges ove
 msgpack arrays that begin with a tag. A later version can append fields, which older ones ignore.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import Annotated, TypeAlias
 

@@ -5,8 +5,6 @@ vitals (members' metrics) as fit, in that order of priority. A packet to a suspe
 (the buddy system, Lifeguard §IV-C).
 """
 
-from __future__ import annotations
-
 from membership.codec import DATAGRAM_OVERHEAD_BYTES, encode_message, encode_packet, packet_overhead_bytes
 from membership.config import SwimConfig
 from membership.counters import Counters

@@ -6,8 +6,6 @@ ack arrives, the target becomes suspect at the end of the period, or earlier if 
 do not respond at all, the fault is probably local.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import msgspec

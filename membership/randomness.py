@@ -3,8 +3,6 @@
 The caller supplies the generator, so that a seed reproduces a simulation.
 """
 
-from __future__ import annotations
-
 from collections.abc import MutableSequence, Sequence
 from typing import Any, Protocol, TypeVar
 

@@ -5,8 +5,6 @@ update over different members. A new member is inserted at a random position, an
 round.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from membership.randomness import Randomness

@@ -1,7 +1,5 @@
 """Round-trip time statistics of direct probes: per-member averages, a late-ack threshold and a histogram."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 
 GAIN = 1 / 8

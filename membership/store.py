@@ -4,8 +4,6 @@ If a member restarted with an incarnation that it had used before, the other mem
 dead, and would ignore its new metadata, until it had refuted that claim.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Protocol

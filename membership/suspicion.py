@@ -7,8 +7,6 @@ accusers it is at its minimum:
     timeout = max - (max - min) · log(confirmations + 1) / log(k + 1)
 """
 
-from __future__ import annotations
-
 import math
 
 from membership.config import SwimConfig

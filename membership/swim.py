@@ -5,8 +5,6 @@ perform. It does no I/O and reads no clock, and its random generator is injected
 members on one event heap with the same code that runs on a network.
 """
 
-from __future__ import annotations
-
 from typing import assert_never
 
 import msgspec

@@ -1,7 +1,5 @@
 """The heap of protocol timers that the `Membership` driver runs in a single task."""
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Callable
 from math import inf

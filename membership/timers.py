@@ -3,8 +3,6 @@
 Timers are never cancelled. Each identifies what it was set for, and is ignored if it has become obsolete.
 """
 
-from __future__ import annotations
-
 from typing import TypeAlias
 
 from msgspec import Struct

@@ -4,8 +4,6 @@
 stream requests.
 """
 
-from __future__ import annotations
-
 import socket
 from types import TracebackType
 from typing import Protocol

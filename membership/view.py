@@ -5,8 +5,6 @@ in `member.py`. A false claim about this member is refuted by announcing a highe
 member may do.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from membership.awareness import Awareness

@@ -4,8 +4,6 @@ Vitals have their own queue with one message per member, so only the latest valu
 space that membership updates leave free.
 """
 
-from __future__ import annotations
-
 from membership.codec import encode_message
 from membership.dissemination import BroadcastQueue
 from membership.effects import Effect, VitalsChanged

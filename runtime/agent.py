@@ -7,8 +7,6 @@ leader, or after `offline_start_after_s` without a leader. It removes containers
 up.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 

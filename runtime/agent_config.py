@@ -1,7 +1,5 @@
 """Configuration of the node agent, which runs this node's containers."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 _MAX_PARALLEL_STARTS = 32

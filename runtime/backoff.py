@@ -1,7 +1,5 @@
 """Exponential backoff for retries."""
 
-from __future__ import annotations
-
 
 class Backoff:
     """A sequence of retry delays that doubles from `first_s` up to a maximum of `last_s`."""

@@ -5,8 +5,6 @@ transfer is written as a generator (`Steps`) that yields a `SocketWait` whenever
 `run_transfer_in_threads` drives that generator in threads, and leaves only long waits to the event loop.
 """
 
-from __future__ import annotations
-
 import math
 import select
 import socket

@@ -12,8 +12,6 @@ GatewayError           the node's response cannot be read
 └── ImageNotScanned    the image cannot be scanned
 """
 
-from __future__ import annotations
-
 from typing import ClassVar, Literal, Protocol
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """Directory listing helpers that tolerate entries being deleted concurrently."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path

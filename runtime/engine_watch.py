@@ -1,7 +1,5 @@
 """Watches the container engine: forwards its events, and detects when it stops and resumes responding."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 
 import structlog

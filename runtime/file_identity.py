@@ -1,7 +1,5 @@
 """Identifies this machine, and its files independently of their paths. Works on Linux, macOS and Windows."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import platform

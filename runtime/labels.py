@@ -4,8 +4,6 @@ Daemons of one or several clusters may share an engine. Each touches only the ob
 and node.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 CLUSTER = "hivemind.cluster"

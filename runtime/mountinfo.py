@@ -1,7 +1,5 @@
 """Parses a process's table of mounts; see proc_pid_mountinfo(5)."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -5,8 +5,6 @@ and the other helpers that carry traffic. Any process may raise its score, but l
 requires CAP_SYS_RESOURCE. See proc_pid_oom_score_adj(5).
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

@@ -1,7 +1,5 @@
 """The certificate authorities that the daemon trusts when it connects to user-specified servers."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import ssl

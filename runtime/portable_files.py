@@ -3,8 +3,6 @@
 The CLI packs project folders on all three systems. The rest of this package runs only on Linux.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 import sys

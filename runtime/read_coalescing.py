@@ -3,8 +3,6 @@
 Every read costs about the same CPU, and bulk data arrives only a few packets at a time.
 """
 
-from __future__ import annotations
-
 import socket
 from contextlib import suppress
 

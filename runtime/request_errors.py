@@ -1,7 +1,5 @@
 """Helpers for failed HTTP requests: the exceptions to catch, error messages, and Retry-After parsing."""
 
-from __future__ import annotations
-
 import ssl
 import time
 from email.utils import mktime_tz, parsedate_tz

@@ -9,8 +9,6 @@ The servers of network volumes and backup targets go through the same check. For
 are forbidden too.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 import ssl

@@ -4,8 +4,6 @@ conda and uv build Python against an old C library, and so omit newer calls, reg
 supports.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 from functools import cache

@@ -1,7 +1,5 @@
 """Limits the size of extended headers when reading user-supplied tar archives."""
 
-from __future__ import annotations
-
 import tarfile
 from typing import Any
 

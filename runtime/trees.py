@@ -1,7 +1,5 @@
 """Removes directories of any depth."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Trio helpers for waiting on several async operations: the first to finish, or all of them."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 

@@ -1,7 +1,5 @@
 """Writes the table of conflicts (`consensus.queries.operations.operation_conflicts.RULES`) into the manual."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 from pathlib import Path

@@ -3,8 +3,6 @@
 Each distribution's licence must be one of `ALLOWED`: they permit the distribution under Hivemind's own licence.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Iterator

@@ -6,8 +6,6 @@ Each argument is a git repository, with or without a work tree. Its YAML files a
 many are templates. Lines that are comments do not count.
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 import subprocess

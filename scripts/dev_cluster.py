@@ -4,8 +4,6 @@ Run by `scripts/dev`. Each daemon is a separate process with its own data-dir, s
 machines.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -8,8 +8,6 @@ registry is asked, so an accepted template may still fail to run. The exit statu
 `scripts.template_invariants` without a warning that names the violation.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import logging

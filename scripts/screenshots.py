@@ -7,8 +7,6 @@ repository to a site" on one host. Both require the lab. `overview` shows a stac
 engine, in which most services are stand-ins. The default is all three. Requires root and Chromium.
 """
 
-from __future__ import annotations
-
 import json
 import random
 import sys

@@ -3,8 +3,6 @@
 Run it after a change in _async: `.venv/bin/python scripts/sync_client.py`. `python -m scripts.clients` runs it, too.
 """
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -4,8 +4,6 @@ They read the cluster's state and the upstream file, and share no code with the 
 find what those miss.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any

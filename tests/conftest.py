@@ -1,7 +1,5 @@
 """What all tests share: which of them can run on this machine, and what they run on."""
 
-from __future__ import annotations
-
 import inspect
 import os
 from collections.abc import Callable, Generator, Iterator

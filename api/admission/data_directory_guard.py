@@ -4,8 +4,6 @@ Specs of version 0.7.0 can have a secret reference in that path (see `consensus.
 deploy keeps such a spec while it has the same effect as the stack's files, and a restore brings it back.
 """
 
-from __future__ import annotations
-
 from api.http.errors import Conflict, Unavailable
 from consensus.model.app_spec import AppSpec
 from consensus.model.misplaced_data_directory import (

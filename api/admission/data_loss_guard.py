@@ -5,8 +5,6 @@ state, so no route needs its own check. This also works during a rolling upgrade
 checks must still behave as in the previous version.
 """
 
-from __future__ import annotations
-
 from api.http.errors import Conflict
 from consensus.apply import apply_command
 from consensus.apply.draft import Draft

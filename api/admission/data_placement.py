@@ -1,7 +1,5 @@
 """Rejects API requests that would put a volume's data on a node outside its tenant."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from api.http.errors import Conflict

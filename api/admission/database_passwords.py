@@ -1,7 +1,5 @@
 """Validates a new value for the secret that holds the password of a database added to a stack. Does no I/O."""
 
-from __future__ import annotations
-
 import re
 
 from api.http.errors import InvalidRequest

@@ -4,8 +4,6 @@ The cluster rejects images when it applies the command. This module first scans 
 reject, and collects the warnings for the response.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 import trio

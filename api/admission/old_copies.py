@@ -1,7 +1,5 @@
 """Rejects a new mount of a host path that is only the old copy of a project folder, whose data is in a volume."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 
 from api.http.errors import ApiError

@@ -3,8 +3,6 @@
 These checks are in addition to the namespace limits of `Identity.get_allowed_namespaces`.
 """
 
-from __future__ import annotations
-
 from api.admission.host_access.privileged_containers import PERMISSION, RequestAuthor
 from api.auth.identity import Identity
 from api.auth.pipeline_run_identity import format_take_ownership_hint

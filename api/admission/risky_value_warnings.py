@@ -4,8 +4,6 @@ Such values are still accepted, because scripts may set them on purpose. A test 
 no rule here and is not listed in the test as harmless. This module does no I/O.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterator, Mapping

@@ -5,8 +5,6 @@ The check runs in the API and not in the state machine, because replaying old Ra
 result, and because secrets are encrypted in the log.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

@@ -3,8 +3,6 @@
 Only the SHA-256 of the secret is stored, which is safe because the secret has 256 random bits.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import hmac

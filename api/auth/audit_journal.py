@@ -4,8 +4,6 @@ A command's log entry writes its own audit record (consensus/apply/request_check
 and proposed in batches.
 """
 
-from __future__ import annotations
-
 import structlog
 import trio
 

@@ -1,7 +1,5 @@
 """Authenticates requests by their Authorization header."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import secrets

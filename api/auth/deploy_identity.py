@@ -1,7 +1,5 @@
 """Builds the identities under which the leader executes the later steps of a stack deploy, or rolls it back."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from api.auth.identity import Identity, PipelineRunScope, StoredInputRestriction

@@ -1,7 +1,5 @@
 """The identity of an authenticated API client, and the permission checks based on it."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 from msgspec.structs import replace
 

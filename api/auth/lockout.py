@@ -5,8 +5,6 @@ later and has shorter waits, so that an attacker cannot lock a user out for long
 module does no I/O; callers pass in the time.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Iterator
 

@@ -4,8 +4,6 @@ All nodes have the signing key and the replicated list of revoked tokens, so a t
 header's `kid` names the key. After a rotation, the previous key still verifies tokens for a while.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Sequence
 from functools import lru_cache

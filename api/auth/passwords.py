@@ -1,7 +1,5 @@
 """Password hashing with argon2id in PHC format, using OWASP's recommended parameters (19 MiB, two passes)."""
 
-from __future__ import annotations
-
 import nacl.exceptions
 import nacl.pwhash.argon2id
 import trio

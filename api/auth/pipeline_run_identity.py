@@ -3,8 +3,6 @@
 A run has the current permissions of the stack's owner, limited to the stack's namespace.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from api.auth.identity import Identity, PipelineRunScope

@@ -4,8 +4,6 @@ Each daemon signs with a random key that it never stores, so a token works only 
 daemon stops. `pipeline_run_identity` decides whether the run is still in progress, and what it may do.
 """
 
-from __future__ import annotations
-
 import hmac
 import secrets
 

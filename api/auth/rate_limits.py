@@ -3,8 +3,6 @@
 Reads, writes and new WebSockets have separate budgets, so that watching a cluster never blocks a rollback.
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 from api.auth.identity import Identity

@@ -3,8 +3,6 @@
 The expiry of a token or key does not abort them, because the backup of a large volume may take hours.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from types import TracebackType
 

@@ -4,8 +4,6 @@ Codes use 6 digits, 30 s steps and SHA-1, because authenticator apps ignore othe
 callers pass in the time and the randomness.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import hmac

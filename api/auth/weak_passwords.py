@@ -4,8 +4,6 @@ The rules cover length, common passwords, repeated and sequential characters, an
 No character class is required. The rules apply when a password is set, and never at login.
 """
 
-from __future__ import annotations
-
 import string
 import unicodedata
 from functools import cache

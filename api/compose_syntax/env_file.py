@@ -8,8 +8,6 @@ All functions raise ComposeError. The message begins with the line number, as in
 variable's value.
 """
 
-from __future__ import annotations
-
 import re
 from collections import ChainMap
 from collections.abc import Collection, Iterator, Mapping

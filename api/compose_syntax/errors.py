@@ -1,7 +1,5 @@
 """Exceptions that the compose loader raises."""
 
-from __future__ import annotations
-
 
 class ComposeError(Exception):
     """A compose file, or a file that it refers to, is invalid. The message gives the location and what was expected."""

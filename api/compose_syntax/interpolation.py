@@ -1,7 +1,5 @@
 """Variable interpolation in compose files: ``$NAME``, ``${NAME}``, ``${NAME:-default}`` and the other forms."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """Merges the logs of all containers of an app or a job run, labelling each line with its container's name."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress

@@ -4,8 +4,6 @@ Only an upgrade's source node (the node that distributes the new version) knows 
 nothing about it.
 """
 
-from __future__ import annotations
-
 from api.containers.fan_out import NodeProblem, call_service_on_nodes
 from api.interfaces.upgrade import READ_UPGRADE, Upgrade, UpgradeStatus
 from consensus.store.state import State

@@ -5,8 +5,6 @@ messages are JSON. The client sends ``{"type": "resize", "columns": 80, "rows": 
 ``{"type": "stdin", "data": "ls\\n"}``; the last message from the node is ``{"type": "exit", "exit_code": 0}``.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable
 

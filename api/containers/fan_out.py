@@ -1,7 +1,5 @@
 """Sends a request to one node, or fans it out to all nodes concurrently."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 

@@ -1,7 +1,5 @@
 """Tracks a client's position in a followed log, so that the client can resume on any node. Does no I/O."""
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Iterable
 from typing import Annotated

@@ -1,7 +1,5 @@
 """The interface for reading a container's log."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager
 from typing import Protocol

@@ -1,7 +1,5 @@
 """Streams log lines from any node as plain text, Server-Sent Events or multiplexed frames."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import AbstractAsyncContextManager

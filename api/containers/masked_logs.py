@@ -1,7 +1,5 @@
 """Reads a container's log with the values of its secrets masked, for readers who may not see secrets."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager

@@ -6,8 +6,6 @@ override the defaults, ``prometheus.io/port`` and ``prometheus.io/path``.
 Replicas are scraped through their node's API, so each is a separate target regardless of its network.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

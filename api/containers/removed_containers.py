@@ -3,8 +3,6 @@
 The replicated state no longer knows these containers, so all nodes are queried.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from api.containers.fan_out import query_nodes

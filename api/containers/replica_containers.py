@@ -1,7 +1,5 @@
 """Selects one container of a replica: the main container, an init container or a sidecar."""
 
-from __future__ import annotations
-
 from api.http.errors import InvalidRequest
 from api.http.parameter import Parameter
 from consensus.model.namespace import strip_namespace

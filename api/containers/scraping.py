@@ -1,7 +1,5 @@
 """Fetches a page, such as Prometheus metrics, over HTTP from a container's port."""
 
-from __future__ import annotations
-
 from contextlib import AbstractAsyncContextManager
 
 import h11

@@ -4,8 +4,6 @@ Masking every occurrence of a word such as ``postgres`` would reveal it, because
 A value that can occur by chance is therefore masked only where the line presents it as a credential.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from urllib.parse import quote_from_bytes, unquote_to_bytes

@@ -1,7 +1,5 @@
 """Sums the resource usage that the nodes report for an app. Does no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from msgspec import Struct

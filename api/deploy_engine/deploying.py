@@ -1,7 +1,5 @@
 """Deploys a stack or a set of manifests as one atomic change: render, plan and commit."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial

@@ -3,8 +3,6 @@
 Rendering combines the objects from a stack's files with the stack's settings into the desired specs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from functools import partial
 from typing import TypeVar

@@ -1,7 +1,5 @@
 """Plans the deletion of a stack: which of its objects are deleted, and which must be kept."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 
 from api.deploy_engine.deploying import refuse_volumes_in_use

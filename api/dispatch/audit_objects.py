@@ -3,8 +3,6 @@
 The request path alone often does not name them.
 """
 
-from __future__ import annotations
-
 import re
 from functools import cache
 

@@ -1,7 +1,5 @@
 """Runs work that continues after an API response has been sent, such as the hooks of a Helm release."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 import trio

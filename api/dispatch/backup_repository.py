@@ -1,7 +1,5 @@
 """Gives API handlers access to the backup repository."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

@@ -5,8 +5,6 @@ resumes each handler with its outcome. Before it proposes, a handler sees a prev
 commands, which is the state that its own command will be applied to (consensus/apply/batch.py).
 """
 
-from __future__ import annotations
-
 import hashlib
 import weakref
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Defines `Call`, the request object that API handlers receive."""
 
-from __future__ import annotations
-
 import copy
 import hashlib
 import time

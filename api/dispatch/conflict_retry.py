@@ -1,7 +1,5 @@
 """Runs a request's handler, and retries it if a concurrent write changed the rows it read (see optimistic_write.py)."""
 
-from __future__ import annotations
-
 import random
 from contextlib import nullcontext
 

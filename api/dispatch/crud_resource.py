@@ -3,8 +3,6 @@
 The API routes and the CLI commands are derived from the row type.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, TypeVar
 

@@ -1,7 +1,5 @@
 """The API request pipeline: rate limits, authentication, authorisation, parameters, handler and response."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext, suppress

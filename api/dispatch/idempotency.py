@@ -8,8 +8,6 @@ the recorded outcome instead of proposing again.
 A handler with side effects outside the Raft log must not run twice, so its node first claims the key.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 

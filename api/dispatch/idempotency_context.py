@@ -1,7 +1,5 @@
 """The encrypted record of a request with an Idempotency-Key, and the checks on who may replay its response."""
 
-from __future__ import annotations
-
 import secrets
 import zlib
 from functools import reduce

@@ -1,7 +1,5 @@
 """The state of one handler run for an API request that has an Idempotency-Key."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from consensus.model.request_origin import OnceRecord

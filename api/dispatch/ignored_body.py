@@ -4,8 +4,6 @@ Other routes take `namespace` and `dry_run` in the body, so clients send them he
 wrong object. Any other body is ignored, because released versions accept it.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from api.dispatch.call import Call

@@ -7,8 +7,6 @@ of heartbeats before it is sent. If the term has ended, the request has had no e
 confirmed state.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from api.deps import Deps

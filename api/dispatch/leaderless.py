@@ -5,8 +5,6 @@ derived from the local state. WebSockets (exec, port forwarding and subscription
 leader; a request sent over a WebSocket is dispatched like any other.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any

@@ -1,7 +1,5 @@
 """Mutual exclusion between a request that replaces a volume's data and other operations on that volume."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial

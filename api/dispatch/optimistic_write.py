@@ -7,8 +7,6 @@ evaluates them when it applies them. A handler that derives its command from a r
 commit.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

@@ -14,8 +14,6 @@ The node responds with ``{"id": 1, "status": 200, "tag": …, "index": …, "bod
 The node's first message is a `DashboardSessionInfo`, which it sends again whenever its contents change.
 """
 
-from __future__ import annotations
-
 import codecs
 from collections.abc import Mapping, Sequence
 from typing import Any

@@ -4,8 +4,6 @@ The routes require the resource type's permission, as its GraphQL fields do. `op
 such as ``apps.list_apps``, from which the generated clients name their methods.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
 from typing import Any

@@ -3,8 +3,6 @@
 Responses are proposed in background batches, so that a write has to wait for only one commit.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 

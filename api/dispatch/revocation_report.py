@@ -4,8 +4,6 @@ A node without a leader still serves reads and `exec` from its last state, so th
 accepts revoked credentials until it reconnects.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import trio

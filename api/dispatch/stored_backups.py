@@ -1,7 +1,5 @@
 """Passes the backups and WAL that nodes list through a request's ownership filter."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from api.dispatch.call import Call

@@ -1,7 +1,5 @@
 """Defines WebSocket routes, and authenticates and authorises a WebSocket before it is accepted."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Awaitable, Callable, Mapping
 from typing import TYPE_CHECKING, Any, cast

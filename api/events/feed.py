@@ -3,8 +3,6 @@
 A feed buffers no events. It holds only a position in the node's event history.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 

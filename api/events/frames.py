@@ -4,8 +4,6 @@ Frames from a server are not masked (RFC 6455, 5.1), so an event's frame is the 
 encoded for the first client that needs it and cached for the others.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 
 from api.events.feed import EventItem

@@ -4,8 +4,6 @@ consensus/apply emits the data as plain mappings. tests/api/events/test_payload_
 Structs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from msgspec import UNSET, Struct, UnsetType

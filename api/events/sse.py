@@ -3,8 +3,6 @@
 The body is an iterator class and not an async generator, so that waiting for the next item may be cancelled.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from types import TracebackType
 

@@ -5,8 +5,6 @@ The socket closes with 1013 if a client is so slow that the node dropped its nex
 at all hits the connection's send timeout (api/http/hypercorn_fixes).
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Protocol
 

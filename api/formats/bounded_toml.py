@@ -1,7 +1,5 @@
 """Parses untrusted TOML within the size and depth limits of `consensus.encoding.expansion_limits`."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 from typing import Any

@@ -3,8 +3,6 @@
 The records are untrusted, because earlier versions let users write them directly.
 """
 
-from __future__ import annotations
-
 import zstandard
 
 from consensus.encoding.expansion_limits import MAX_BYTES, ExpansionBudget

@@ -3,8 +3,6 @@
 In this dialect, ``22:22`` and dates are strings, ``y`` is true, ``0o17`` is 15, and all keys are strings.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Any, ClassVar

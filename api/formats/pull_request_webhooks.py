@@ -7,8 +7,6 @@ Sources: the schema `pull-request` of octokit/webhooks (GitHub), `services/conve
 a fork), `lib/gitlab/hook_data/merge_request_builder.rb` (GitLab).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from datetime import datetime
 from typing import Annotated, Literal

@@ -6,8 +6,6 @@ Sources: "Validating webhook deliveries" (GitHub), "Webhooks" (Gitea, Forgejo), 
 (GitLab), "Standard Webhooks".
 """
 
-from __future__ import annotations
-
 import base64
 import hmac
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Decodes text files in the encodings that editors commonly write: UTF-8 and UTF-16."""
 
-from __future__ import annotations
-
 import codecs
 
 MANIFEST_ENDINGS = (".yaml", ".yml", ".json")

@@ -1,7 +1,5 @@
 """Route defaults for files written for Traefik: compose labels, Ingresses, and Coolify and Dokploy templates."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from consensus.model.http_route import NO_TIMEOUT

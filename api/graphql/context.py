@@ -1,7 +1,5 @@
 """The context of a GraphQL query. All its resolvers read one State snapshot, even if the cluster changes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from functools import cached_property

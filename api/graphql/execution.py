@@ -1,7 +1,5 @@
 """Validates and executes GraphQL requests."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from functools import partial
 from typing import Any

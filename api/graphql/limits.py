@@ -5,8 +5,6 @@ text does not reveal the size of other lists or of values, so `ResponseSizeLimit
 is built.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any
 

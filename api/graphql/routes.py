@@ -1,7 +1,5 @@
 """The HTTP and WebSocket routes for GraphQL. graphql-core is slow to import, so it loads on the first query."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec import Struct

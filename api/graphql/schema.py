@@ -1,7 +1,5 @@
 """The GraphQL schema: one type per resource type, with links to related resources and REST's list filters."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from functools import cache
 from typing import Any

@@ -1,7 +1,5 @@
 """GraphQL fields for singletons (the cluster, its health, the overlay network), node images, and events."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from graphql import (

@@ -3,8 +3,6 @@
 https://github.com/enisdenjo/graphql-ws/blob/master/PROTOCOL.md
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, cast
 

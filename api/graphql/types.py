@@ -1,7 +1,5 @@
 """Generates GraphQL types from the Structs of the REST API, with the same field names."""
 
-from __future__ import annotations
-
 import enum
 import types
 import typing

@@ -1,7 +1,5 @@
 """Checks the API version that a client requests: ``Accept: application/json; version=1.0``."""
 
-from __future__ import annotations
-
 from api.http.errors import NotAcceptable
 
 VERSIONS = ("1.0",)

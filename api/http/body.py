@@ -1,7 +1,5 @@
 """Decodes JSON request bodies into Structs, with errors that name the invalid field."""
 
-from __future__ import annotations
-
 import re
 from functools import cache
 from typing import Any, TypeVar, cast

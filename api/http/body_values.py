@@ -4,8 +4,6 @@ Every write request is checked, including the operations of a batch, a stack, ma
 are not checked, so data that earlier versions accepted can still be loaded.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import re

@@ -1,7 +1,5 @@
 """Compresses large responses for clients that accept it (RFC 9110, 12.5.3; zstd: RFC 8878)."""
 
-from __future__ import annotations
-
 import gzip
 
 import trio

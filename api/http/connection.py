@@ -5,8 +5,6 @@ half the time of a small response. It also sends a stream's headers before it op
 would result in a truncated 200 response. Here, an error at that point still becomes an error response.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from typing import Any, Protocol

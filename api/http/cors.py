@@ -3,8 +3,6 @@
 Browsers open WebSockets without a preflight request, so the server checks their origin itself.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Set
 from typing import Any
 from urllib.parse import urlsplit

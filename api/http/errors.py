@@ -28,8 +28,6 @@ ApiError
 └── Timeout                 504 timeout
 """
 
-from __future__ import annotations
-
 import math
 import secrets
 from collections.abc import Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Decides when a node has been without a leader for so long that its streams must tell their clients."""
 
-from __future__ import annotations
-
 from api.deps import ClusterView
 from api.http.errors import Unavailable
 

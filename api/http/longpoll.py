@@ -5,8 +5,6 @@ until the response itself has changed, so that changes to other resources do not
 leader responds early, so that the client learns that its data is stale.
 """
 
-from __future__ import annotations
-
 import trio
 
 from api.deps import ClusterView

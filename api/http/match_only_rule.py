@@ -1,7 +1,5 @@
 """A Werkzeug URL rule that is used only for matching, to speed up the daemon's start."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Declarations of the query parameters that a route accepts."""
 
-from __future__ import annotations
-
 import enum
 
 from msgspec import Struct

@@ -5,8 +5,6 @@ Clients can forge the beginning of these lists, so they are read from the end, a
 them.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from ipaddress import IPv4Address, IPv6Address, ip_address

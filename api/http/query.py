@@ -1,7 +1,5 @@
 """Parses query parameters. Errors name the parameter."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from api.http.errors import InvalidRequest

@@ -1,7 +1,5 @@
 """The result types of API handlers, the JSON envelope, and the HTTP reply that is sent to the client."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Mapping
 from contextlib import AbstractAsyncContextManager
 from typing import Any

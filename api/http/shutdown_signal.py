@@ -1,7 +1,5 @@
 """Wakes long-running responses when the server shuts down, so that they can tell the client why they end."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

@@ -5,8 +5,6 @@ by its overlap with the sliding window. A key therefore needs only a few bytes, 
 window boundary.
 """
 
-from __future__ import annotations
-
 import math
 from collections import OrderedDict
 

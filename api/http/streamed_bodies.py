@@ -1,7 +1,5 @@
 """Streamed HTTP response bodies of any length, sent chunk by chunk."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager

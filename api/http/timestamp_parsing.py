@@ -1,7 +1,5 @@
 """Parses timestamps from clients."""
 
-from __future__ import annotations
-
 import math
 from datetime import UTC, datetime
 

@@ -1,7 +1,5 @@
 """The peer service with which a node confirms that it has applied a log entry."""
 
-from __future__ import annotations
-
 import trio
 
 from consensus.replica.state_machine import StateMachine

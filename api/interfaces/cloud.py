@@ -1,7 +1,5 @@
 """The API's interface to cloud providers. Calls run on the leader, and `hivemind/cloud` implements them."""
 
-from __future__ import annotations
-
 from typing import Literal, Protocol
 
 from api.interfaces.cloud_types import CloudNetwork, FoundInstances, OfferedTypes, SshKey

@@ -1,7 +1,5 @@
 """Data types for cloud provider responses: instances, instance types, networks, SSH keys and errors."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 from msgspec import Struct, field

@@ -3,8 +3,6 @@
 `hivemind/exports` implements it.
 """
 
-from __future__ import annotations
-
 from typing import Literal, Protocol
 
 from msgspec import Struct

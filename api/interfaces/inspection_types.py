@@ -3,8 +3,6 @@
 They are separate so that the daemon can import them without the detection code.
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 from msgspec import Struct

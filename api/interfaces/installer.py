@@ -1,7 +1,5 @@
 """The interface through which the API serves the install script and the Hivemind build to new machines."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Mapping
 from contextlib import AbstractAsyncContextManager
 from typing import Protocol

@@ -3,8 +3,6 @@
 `hivemind/api_server/maintenance.py` implements it.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager
 from typing import Protocol

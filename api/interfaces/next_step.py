@@ -1,7 +1,5 @@
 """The type of a recommended step. The CLI prints steps, the dashboard adds buttons, and tests follow them."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 from msgspec import Struct

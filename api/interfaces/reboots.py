@@ -1,7 +1,5 @@
 """The safety check that runs before machines are rebooted. `hivemind/reboots` serves it on every node."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from runtime.peers.rpc import Service

@@ -1,7 +1,5 @@
 """The API's tracing interface: spans for requests and the work they cause. `hivemind/exports` implements them."""
 
-from __future__ import annotations
-
 from contextlib import AbstractContextManager, nullcontext
 from typing import Protocol
 

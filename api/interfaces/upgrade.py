@@ -3,8 +3,6 @@
 Their callers necessarily run other versions, so these Structs may only ever gain fields with defaults.
 """
 
-from __future__ import annotations
-
 import enum
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """The OpenAPI 3.1 document, generated from the route table and the types that validate requests."""
 
-from __future__ import annotations
-
 import inspect
 import re
 from collections.abc import Iterable, Mapping

@@ -3,8 +3,6 @@
 Well-known field names have fixed examples. Other examples are derived from the field's type.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Any

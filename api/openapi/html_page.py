@@ -1,7 +1,5 @@
 """Renders the OpenAPI document as a single HTML page without scripts or external resources."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from html import escape

@@ -5,8 +5,6 @@ class, unless the class sets `__schema_name__`. msgspec would rename two classes
 so a new class could rename a released schema. Here, such a collision is an error.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

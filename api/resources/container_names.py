@@ -1,7 +1,5 @@
 """Resolves short container names, such as ``web`` or ``web.2`` for ``web.2.d05bb500bb``."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 

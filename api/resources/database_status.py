@@ -1,7 +1,5 @@
 """Queries nodes for the live status of their database servers, which the replicated state does not record."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import trio

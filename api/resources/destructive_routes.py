@@ -1,7 +1,5 @@
 """Classifies routes as destructive, which stops their unqualified names from resolving to a deleted row's namesake."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from api.resources.route import Route

@@ -6,8 +6,6 @@ replicas. If-Match compares only `row`, so an update fails if another client upd
 started meanwhile.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Queries nodes for the floating addresses that they currently hold, which the replicated state does not record."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import trio

@@ -1,7 +1,5 @@
 """A cache of values derived from immutable objects. An entry is valid while its source is the same object."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable
 from itertools import islice
 from typing import Generic, TypeVar

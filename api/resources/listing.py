@@ -3,8 +3,6 @@
 List items are frozen Structs. Lists can be filtered and sorted by every scalar field.
 """
 
-from __future__ import annotations
-
 import enum
 import types
 import typing

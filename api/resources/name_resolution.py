@@ -11,8 +11,6 @@ An unqualified name that is not in `default` resolves to the only visible match.
 refused if a namesake was recently deleted, because the request is probably a repeat that was meant for that one.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress

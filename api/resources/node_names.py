@@ -1,7 +1,5 @@
 """Resolves a node's host name, or a unique prefix of its ID, wherever a request takes a node ID."""
 
-from __future__ import annotations
-
 from typing import Any, TypeVar
 
 from msgspec import Struct

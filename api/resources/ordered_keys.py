@@ -1,7 +1,5 @@
 """A sorted index of a table's keys for API lists, updated incrementally as the table changes."""
 
-from __future__ import annotations
-
 from bisect import bisect_left, insort
 from collections.abc import Callable, Collection, Sequence
 from itertools import chain

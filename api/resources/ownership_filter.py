@@ -4,8 +4,6 @@ Dispatch gives each request an `OwnershipFilter`. Authorisation and handlers see
 hidden row is a missing row on every route. Handlers pass data from nodes and backups through the same filter.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """The declaration of a resource type, from which its REST routes, GraphQL types and CLI tables are derived."""
 
-from __future__ import annotations
-
 import builtins
 import math
 import re

@@ -1,7 +1,5 @@
 """The declaration of an API route, and the route table, which rejects routes with incomplete access rules."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Awaitable, Callable, Iterable
 from functools import cache

@@ -1,7 +1,5 @@
 """Classifies the side effects of API routes, which decides how a retry with an Idempotency-Key is handled."""
 
-from __future__ import annotations
-
 from enum import Enum, auto
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Identifies the row of the replicated state that an API route operates on."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 

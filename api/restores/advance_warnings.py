@@ -1,7 +1,5 @@
 """Warns before a restore if the stack could not start, a node is unreachable, or newer data would be discarded."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterator
 

@@ -1,7 +1,5 @@
 """Clones a stack by preparing its restore into another, isolated namespace."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import TypeVar
 

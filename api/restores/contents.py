@@ -1,7 +1,5 @@
 """Collects everything in a namespace for a recovery point (a stack backup), including its decrypted secrets."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Protocol, TypeVar

@@ -3,8 +3,6 @@
 All functions may raise ApiError.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 

@@ -3,8 +3,6 @@
 They keep that default from selecting a backup of a fresh deploy's empty volumes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from consensus.model.recovery_point import RecoveryPoint

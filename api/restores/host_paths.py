@@ -1,7 +1,5 @@
 """Plans which host paths a stack restore replaces on request, and which files excluded from backups it keeps."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Lets a stack restore use different images from those saved in its recovery point."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import TypeVar
 

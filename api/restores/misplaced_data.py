@@ -3,8 +3,6 @@
 That happens when a secret variable has changed a database's data directory.
 """
 
-from __future__ import annotations
-
 from typing import TypeVar
 
 from msgspec.structs import replace

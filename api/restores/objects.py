@@ -1,7 +1,5 @@
 """Collects a namespace's objects for a recovery point (a stack backup). Pure: `contents` adds the secrets."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any, TypeVar
 

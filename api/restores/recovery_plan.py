@@ -5,8 +5,6 @@ only another node can provide is not chosen. A replica is promoted for its whole
 an even newer source is then restored on top of it.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator, Sequence
 

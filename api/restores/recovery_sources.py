@@ -3,8 +3,6 @@
 A source that cannot be read is reported as a problem of its data. It is never silently passed over.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Literal, TypeVar

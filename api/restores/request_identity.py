@@ -1,7 +1,5 @@
 """Builds the synthetic API requests under which the leader admits and audits a stack restore's changes."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from api.auth.deploy_identity import build_author_identity, build_rollback_identity

@@ -1,7 +1,5 @@
 """Decides what a recovery point saves about a stack's deploys: the current one, and its migrations. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec.structs import replace

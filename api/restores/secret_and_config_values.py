@@ -3,8 +3,6 @@
 The saved values are written as new versions, so nothing is lost.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Iterator
 from typing import Any, TypeVar

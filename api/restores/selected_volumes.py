@@ -1,7 +1,5 @@
 """Restores some volumes of a recovery point, under the stack's current code and settings."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 
 from msgspec.structs import replace

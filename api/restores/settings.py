@@ -1,7 +1,5 @@
 """Saves a stack's settings, including all its variables, in a recovery point, and restores them."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from msgspec.structs import replace

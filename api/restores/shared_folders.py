@@ -4,8 +4,6 @@ Other stacks and programs may use that folder, so it is treated like any host pa
 request names it. Turning the folder into a local volume again would split the data.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from shlex import quote
 

@@ -3,8 +3,6 @@
 The saved contents are converted into ordinary API operations, so that a restore passes admission like a deploy.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator, Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """API routes to create, list, get and delete floating IP addresses."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 from msgspec.structs import asdict
 

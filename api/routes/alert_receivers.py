@@ -1,7 +1,5 @@
 """API routes for alert receivers: webhooks, chat services, e-mail, Alertmanager and heartbeat monitors."""
 
-from __future__ import annotations
-
 from api.dispatch.call import Call
 from api.dispatch.crud_resource import declare_crud_resource, make_crud_routes
 from api.http.responses import Response

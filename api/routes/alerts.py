@@ -1,7 +1,5 @@
 """API routes to list, get and acknowledge alerts."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from api.auth.identity import Identity

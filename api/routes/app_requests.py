@@ -1,7 +1,5 @@
 """API route for an app's access log: the HTTP requests to its domains, collected from the nodes that served them."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from api.containers.fan_out import NodeProblem, call_service_on_nodes

@@ -1,7 +1,5 @@
 """API routes to deploy, list, get, scale, stop, start, restart and delete apps."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """API route that lists the audit log, newest entries first."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from api.dispatch.resource_routes import make_list_route

@@ -1,7 +1,5 @@
 """API routes for login and logout, API keys, and rotation of the key that signs tokens."""
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import math

@@ -1,7 +1,5 @@
 """API routes for the cluster's backup policy, and for the passphrase of its backup repository."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Annotated

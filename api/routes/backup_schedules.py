@@ -1,7 +1,5 @@
 """API routes for volume backup schedules, on-demand backups, and the stored backups."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from msgspec import Struct

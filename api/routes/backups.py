@@ -1,7 +1,5 @@
 """API routes for stack backups under the cluster's backup policy, and for their recovery points."""
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Iterable, Iterator

@@ -1,7 +1,5 @@
 """The API route ``POST /batch``, which runs several operations in one request."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta, Struct

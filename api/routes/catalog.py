@@ -3,8 +3,6 @@
 The handlers import lazily, so that a daemon which never uses the catalogue does not load it.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 from typing import Any

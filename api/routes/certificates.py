@@ -1,7 +1,5 @@
 """API routes to upload, list, get, replace and delete TLS certificates. No route returns a private key."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta, Struct

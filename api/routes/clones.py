@@ -1,7 +1,5 @@
 """API routes that build on stack restores: rollbacks with data, clones, and restore tests."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta, Struct

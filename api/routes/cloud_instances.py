@@ -1,7 +1,5 @@
 """API routes for cloud machines: list all, and create, start, stop and delete those that the cluster owns."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any
 from uuid import uuid4
 

@@ -1,7 +1,5 @@
 """API routes for cloud providers, and for the instance types, SSH keys and networks that they offer."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from api.dispatch.call import Call

@@ -1,7 +1,5 @@
 """API routes for the cluster's status and the responding node's metrics."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from api.deps import Deps

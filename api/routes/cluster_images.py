@@ -1,7 +1,5 @@
 """API routes to build, list and untag the images in the cluster's own registry."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from typing import Literal

@@ -3,8 +3,6 @@
 Changing them needs no restart.
 """
 
-from __future__ import annotations
-
 import base64
 import secrets
 

@@ -1,7 +1,5 @@
 """API routes to list, get, set and unset cluster-wide settings."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from api.dispatch.call import Call

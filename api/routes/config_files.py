@@ -1,7 +1,5 @@
 """API routes to list, create, get, update and delete config files, and to read their versions."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta, Struct, field

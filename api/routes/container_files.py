@@ -1,7 +1,5 @@
 """API routes that copy files into and out of containers on any node."""
 
-from __future__ import annotations
-
 from api.admission.host_access.privileged_containers import authorise_container_access
 from api.containers.replica_containers import CONTAINER, resolve_container_name
 from api.dispatch.call import Call

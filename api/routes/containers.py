@@ -1,7 +1,5 @@
 """API routes for containers on all nodes: their details, logs and resource usage."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager

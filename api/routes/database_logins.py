@@ -1,7 +1,5 @@
 """API routes for the connection details and the URL of a database added with `hivemind database add`."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from api.admission.host_access.privileged_containers import authorise_container_access, authorise_node_access

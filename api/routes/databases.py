@@ -1,7 +1,5 @@
 """API routes for managed databases: data protection status, point-in-time recovery, and major upgrades."""
 
-from __future__ import annotations
-
 import math
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """API routes for deployments, which roll out changes to apps, and for app updates, history and rollbacks."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Annotated, Any
 

@@ -1,7 +1,5 @@
 """API routes that serve the OpenAPI document, and the HTML reference page generated from it."""
 
-from __future__ import annotations
-
 from functools import lru_cache
 from typing import Any
 

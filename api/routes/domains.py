@@ -3,8 +3,6 @@
 Domains have no table of their own, because they are derived from the routes of apps.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Helpers for restoring a backup schedule's logical dumps, which a command loads inside a running app."""
 
-from __future__ import annotations
-
 from api.admission.host_access.backup_dump_commands import authorise_backup_schedule_dump, authorise_dump_commands
 from api.dispatch.call import Call
 from api.dispatch.stored_backups import select_readable_backups

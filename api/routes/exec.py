@@ -1,7 +1,5 @@
 """WebSocket routes that run commands in containers, and forward connections to their ports."""
 
-from __future__ import annotations
-
 import secrets
 
 import msgspec

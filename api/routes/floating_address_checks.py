@@ -1,7 +1,5 @@
 """Checks with the nodes or the cloud provider that a new floating IP address is free, and that a node can hold it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import trio

@@ -1,7 +1,5 @@
 """Warns if a backup schedule's target holds backups that the schedule did not make, such as a lost cluster's."""
 
-from __future__ import annotations
-
 import trio
 
 from api.dispatch.call import Call

@@ -3,8 +3,6 @@
 A pipeline with the stack's name does the actual deploys.
 """
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec

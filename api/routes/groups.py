@@ -1,7 +1,5 @@
 """API routes for user groups. Members have the group's roles in addition to their own."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta, Struct, field

@@ -3,8 +3,6 @@
 ``GET /health`` and ``GET /health/ready`` need no authentication, so that monitors and load balancers can use them.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from msgspec import Struct

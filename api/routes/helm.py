@@ -1,7 +1,5 @@
 """API routes to install, upgrade, roll back, test and uninstall Helm releases."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """API routes to search, fetch and render Helm charts without installing them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """API routes to list, add and remove Helm chart repositories."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from api.dispatch.batch import run_atomically

@@ -1,7 +1,5 @@
 """API route for the CPU, memory and network usage of the last hours, which is fetched from the nodes."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator
 from typing import get_args

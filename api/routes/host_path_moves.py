@@ -1,7 +1,5 @@
 """Moves of host paths and hostpath volumes to another node. Nothing is copied, so the files must be there already."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from api.dispatch.call import Call

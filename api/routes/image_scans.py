@@ -1,7 +1,5 @@
 """API route that scans container images for vulnerabilities."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta, Struct

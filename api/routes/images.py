@@ -1,7 +1,5 @@
 """API routes to list, pull and prune the container images on the nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Annotated, TypeVar
 

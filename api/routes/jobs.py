@@ -1,7 +1,5 @@
 """API routes to create, update, suspend and trigger jobs, and for their runs and logs."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec import Struct

@@ -4,8 +4,6 @@ The cluster has one permanent token, which can be rotated. Additional tokens can
 uses.
 """
 
-from __future__ import annotations
-
 import hashlib
 import secrets
 from typing import Annotated

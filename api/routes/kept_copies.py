@@ -4,8 +4,6 @@ A kept copy is an earlier version of a volume's data that a node retains, for ex
 These routes list, download, restore and delete kept copies, and recover files that were never replicated.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Annotated
 

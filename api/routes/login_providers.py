@@ -3,8 +3,6 @@
 The login flow itself is in single_sign_on.py.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from api.dispatch.call import Call

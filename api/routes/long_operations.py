@@ -1,7 +1,5 @@
 """The API route that lists long-running operations, such as deploys and restores, and what blocks them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Literal
 

@@ -1,7 +1,5 @@
 """API routes to apply and delete Kubernetes manifests, which are translated into Hivemind resources."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """API routes that resolve the bind mounts of a compose project, and store a user's decisions about their data."""
 
-from __future__ import annotations
-
 import shlex
 
 from msgspec import Struct

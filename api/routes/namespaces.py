@@ -3,8 +3,6 @@
 Namespaces are not stored in a table: a namespace exists as long as it contains at least one resource.
 """
 
-from __future__ import annotations
-
 from api.dispatch.resource_routes import make_list_route
 from api.resources.listing import ListEndpointSpec
 from api.resources.resource_type import ResourceType

@@ -1,7 +1,5 @@
 """API routes for network policies, which restrict network traffic to and from containers."""
 
-from __future__ import annotations
-
 from api.dispatch.crud_resource import declare_crud_resource, make_crud_routes
 from api.resources.listing import ListEndpointSpec
 from api.views.network_policy import NetworkPolicyItem, make_network_policy_item

@@ -3,8 +3,6 @@
 They check whether the stack's name is available, and preview what a git repository would deploy.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import tempfile

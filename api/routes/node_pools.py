@@ -1,7 +1,5 @@
 """API routes for node pools: groups of cloud machines that autoscale with the demand of containers."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from api.dispatch.call import Call

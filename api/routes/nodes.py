@@ -1,7 +1,5 @@
 """API routes to list, drain, label and remove nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from msgspec import Struct, field

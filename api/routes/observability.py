@@ -1,7 +1,5 @@
 """API routes to configure the export of metrics, traces and logs to external monitoring systems."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Annotated, Any
 

@@ -1,7 +1,5 @@
 """API routes for the overlay network between containers: view it, add address ranges and set encryption."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from api.dispatch.call import Call

@@ -4,8 +4,6 @@ An automation runs unattended, with the permissions of the user who owns it. The
 ownership, and grant node access (permission to run with privileges on the host).
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
 from typing import Annotated

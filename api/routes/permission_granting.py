@@ -4,8 +4,6 @@ Every handler that creates or changes credentials, or changes who has which perm
 tests/api/test_delegation.py fails if a route proposes such a command but has no test case there.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from api.auth.identity import Identity

@@ -1,7 +1,5 @@
 """API routes for CI/CD pipelines, their runs, run logs and push webhooks."""
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 from typing import Annotated

@@ -1,7 +1,5 @@
 """API routes for the preview environments of pull requests, and the handling of their webhook events."""
 
-from __future__ import annotations
-
 from api.dispatch.call import Call
 from api.http.errors import NotFound, translate_refusal
 from api.http.responses import Message, Response

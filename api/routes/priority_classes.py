@@ -1,7 +1,5 @@
 """API routes to list, create and delete priority classes, which set the order in which apps are scheduled."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from api.dispatch.call import Call

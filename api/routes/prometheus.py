@@ -1,7 +1,5 @@
 """API routes for Prometheus service discovery and for scraping the metrics of containers."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

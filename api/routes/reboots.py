@@ -1,7 +1,5 @@
 """API routes for rolling reboots, which reboot the cluster's machines one at a time."""
 
-from __future__ import annotations
-
 from api.containers.cluster_upgrades import find_running_upgrade
 from api.dispatch.call import Call, raise_for_problems
 from api.http.errors import Conflict, NotFound, require_feature_level

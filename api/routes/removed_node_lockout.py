@@ -1,7 +1,5 @@
 """Locks a removed node out of the cluster by rotating the keys and join tokens that it knows."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 from api.dispatch.call import Call

@@ -1,7 +1,5 @@
 """The WebSocket endpoint that carries many REST requests over a single connection."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 

@@ -1,7 +1,5 @@
 """The registry of all API route modules, in OpenAPI document order, and the resource types they declare."""
 
-from __future__ import annotations
-
 from api.resources.resource_type import ResourceType
 from api.routes import (
     addresses,

@@ -1,7 +1,5 @@
 """API routes to restore a stack from a backup, and to list, get and undo its restores."""
 
-from __future__ import annotations
-
 import re
 from typing import Annotated, Literal
 

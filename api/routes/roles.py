@@ -1,7 +1,5 @@
 """API routes for the built-in roles (admin, operator, viewer) and custom roles (named permission sets)."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta, Struct

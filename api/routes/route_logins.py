@@ -4,8 +4,6 @@ The proxy redirects the browser with a ticket. This route exchanges the ticket a
 code, with which the browser returns to the app.
 """
 
-from __future__ import annotations
-
 import secrets
 from functools import partial
 from typing import Annotated

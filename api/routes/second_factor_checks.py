@@ -1,7 +1,5 @@
 """Verification of two-factor authentication (2FA) codes in API requests."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta

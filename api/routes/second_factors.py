@@ -1,7 +1,5 @@
 """API routes to enable and disable two-factor authentication (2FA), and to replace its recovery codes."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import hmac

@@ -6,8 +6,6 @@ is the generated password of a database created by `hivemind database add`, whic
 `database_logins`.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 import trio

@@ -1,7 +1,5 @@
 """API routes for security policies, which restrict the images that may run."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from api.dispatch.crud_resource import declare_crud_resource, make_crud_routes

@@ -4,8 +4,6 @@ An app's own service is created and deleted together with the app, and its endpo
 containers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec import UNSET, Struct, UnsetType

@@ -1,7 +1,5 @@
 """API routes for silences, which temporarily mute alert notifications."""
 
-from __future__ import annotations
-
 from api.dispatch.crud_resource import declare_crud_resource, make_crud_routes
 from consensus.commands import CreateSilence, DeleteSilence, UpdateSilence
 from consensus.model.alert_receiver import Silence

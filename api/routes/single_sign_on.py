@@ -3,8 +3,6 @@
 A login has two steps, start and finish, and any node can serve either.
 """
 
-from __future__ import annotations
-
 import secrets
 from typing import Annotated
 

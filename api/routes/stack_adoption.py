@@ -1,7 +1,5 @@
 """The API route that inspects a running Docker Compose project before a client adopts it as a stack."""
 
-from __future__ import annotations
-
 from api.dispatch.call import Call
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Response

@@ -1,7 +1,5 @@
 """API routes to list, get and cancel the deploys of a stack, and to roll back to an earlier deploy."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 

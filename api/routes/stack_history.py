@@ -3,8 +3,6 @@
 Each entry has a log.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from api.dispatch.call import Call

@@ -1,7 +1,5 @@
 """The API route that recovers a stack's lost volumes and host paths, and changes nothing else."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """The API route that prepares a one-off container of a Compose service, like `docker compose run`."""
 
-from __future__ import annotations
-
 from api.dispatch.call import Call
 from api.http.responses import Response
 from api.resources.route import Route

@@ -1,7 +1,5 @@
 """API routes to get and change a stack's settings, and to get the variables for interpolating its files."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from api.deploy_engine.settings.patch import StackSettingsChange

@@ -1,7 +1,5 @@
 """The API route that rolls back the last change to a stack's code or settings."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta, Struct

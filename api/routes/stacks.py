@@ -4,8 +4,6 @@ They deploy, list, get, stop, start, restart, roll back and delete a stack, and 
 Compose file.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 

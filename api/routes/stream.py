@@ -1,7 +1,5 @@
 """API routes to list past cluster events, and to stream new ones as Server-Sent Events or over a WebSocket."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from api.dispatch.call import Call

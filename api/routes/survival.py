@@ -1,7 +1,5 @@
 """API routes for failure impact analysis: what would stop if a machine failed, per stack and per node."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 
 import trio

@@ -1,7 +1,5 @@
 """Request bodies for creating and updating tenants."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Annotated, Any
 

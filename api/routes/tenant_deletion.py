@@ -1,7 +1,5 @@
 """The cascading deletion of a tenant and everything in its namespaces."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from api.dispatch.batch import Operation, run_atomically

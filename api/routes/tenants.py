@@ -3,8 +3,6 @@
 A tenant's owner manages its members.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from typing import Any

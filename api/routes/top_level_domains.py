@@ -5,8 +5,6 @@ top_level_domains.txt lists the names of three or more ASCII letters in IANA's r
 Public Suffix List of December 2026.
 """
 
-from __future__ import annotations
-
 from functools import cache
 from pathlib import Path
 

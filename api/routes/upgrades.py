@@ -1,7 +1,5 @@
 """API routes for rolling upgrades, which bring all nodes to the Hivemind version that one of them runs."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from api.containers.cluster_upgrades import find_running_upgrade, list_upgrades

@@ -1,7 +1,5 @@
 """API routes for cluster maintenance: leadership transfer, backups of the Raft state, and timestamp repair."""
 
-from __future__ import annotations
-
 import trio
 from msgspec import Struct
 

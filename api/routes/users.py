@@ -3,8 +3,6 @@
 Users may change their own password. Everything else requires an admin.
 """
 
-from __future__ import annotations
-
 import secrets
 from typing import Annotated
 

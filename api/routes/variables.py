@@ -1,7 +1,5 @@
 """The API route that parses a ``.env`` file, so that clients do not need their own parser."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import trio

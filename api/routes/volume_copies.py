@@ -3,8 +3,6 @@
 The writer is the only node on which containers mount the volume. The other nodes hold replicas of its data.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from typing import Annotated, Any, Literal, Protocol

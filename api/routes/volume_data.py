@@ -5,8 +5,6 @@ the data to a new copy. A single Raft command then switches the volume to that c
 undo: see volume_undo.py.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from functools import partial

@@ -3,8 +3,6 @@
 They require the same permission as downloading a backup.
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 from msgspec import Struct

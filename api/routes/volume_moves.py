@@ -3,8 +3,6 @@
 The nodes move the data while the apps keep running. `volume_data.move` starts a move.
 """
 
-from __future__ import annotations
-
 import math
 
 from api.dispatch.call import Call

@@ -5,8 +5,6 @@ is only read until one Raft command switches to the folder. So after any interru
 complete data.
 """
 
-from __future__ import annotations
-
 import trio
 from msgspec import Struct
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """API routes to preview an operation that replaces a volume's data, and to undo such an operation."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from api.dispatch.call import Call

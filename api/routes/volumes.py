@@ -1,7 +1,5 @@
 """API routes to list, get, create and delete volumes."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 from msgspec import Struct, field

@@ -1,7 +1,5 @@
 """Warns if a database's WAL archive is newer than the dump or base backup being restored."""
 
-from __future__ import annotations
-
 import structlog
 import trio
 

@@ -3,8 +3,6 @@
 An ACME server may send this request to any node before it issues a certificate.
 """
 
-from __future__ import annotations
-
 from api.http.errors import MethodNotAllowed, NotFound
 from api.http.request import Request
 from api.http.responses import Reply, make_reply

@@ -3,8 +3,6 @@
 These paths are outside ``/api`` because users type ``/install`` into a shell, and only scripts request the others.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 

@@ -3,8 +3,6 @@
 An ``<img>`` request carries no token, so the path contains a secret key that only users of the catalog receive.
 """
 
-from __future__ import annotations
-
 import hmac
 
 from api.dispatch.call import SharedApiServices

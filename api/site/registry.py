@@ -4,8 +4,6 @@ A repository name starts with its namespace, as in ``shop/web``. Pushing require
 namespace, and pulling requires permission to view them.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 import trio

@@ -3,8 +3,6 @@
 Only the dashboard's API requests need credentials.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from functools import lru_cache
 

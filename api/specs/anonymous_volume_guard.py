@@ -3,8 +3,6 @@
 Stack deploys have their own check in `api.stacks.mounts`, which can also bind the new mount's source to the old data.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """Warnings about data in anonymous volumes, which does not survive the loss of its node."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from api.deps import ImageVolumes

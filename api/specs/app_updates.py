@@ -1,7 +1,5 @@
 """Updates an app to a new spec: pins its images, and starts a deployment with the app's update strategy."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec import Struct

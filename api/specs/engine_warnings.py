@@ -1,7 +1,5 @@
 """Warnings about spec settings that container engines ignore or treat in unexpected ways."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from api.dispatch.call import Call

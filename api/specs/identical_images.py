@@ -4,8 +4,6 @@ The digest of a multi-platform image index also changes when images for other ar
 change.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from api.deps import CompareImages

@@ -11,8 +11,6 @@ An unreachable registry does not prevent a deploy. An image that the app already
 is deployed by its tag, which each node then resolves itself. The response reports this in `warnings`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import TypeVar
 

@@ -1,7 +1,5 @@
 """Warnings about images that an app with a replicated volume would lack after a failover."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """A helper for looking up the images of a spec concurrently."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Collection
 from typing import TypeVar
 

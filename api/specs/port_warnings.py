@@ -4,8 +4,6 @@ They say on which nodes such a port is not open, and where the app cannot see cl
 I/O.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from consensus.model.app_spec import AppSpec

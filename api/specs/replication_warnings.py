@@ -1,7 +1,5 @@
 """Warnings about the limits of a volume's replication, and about the side effects of a new policy."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 
 from consensus.model.app_spec import AppSpec

@@ -5,8 +5,6 @@ settings of a catalog app change, when only a stack's routes change, or when tha
 module does no I/O.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from msgspec.structs import replace

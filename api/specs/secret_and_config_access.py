@@ -4,8 +4,6 @@ A user who controls a container's command can read everything mounted in it, so 
 requires permission to read it.
 """
 
-from __future__ import annotations
-
 from api.dispatch.call import Call
 from api.resources.name_resolution import get_read_permission
 from consensus.authorization.access import Access

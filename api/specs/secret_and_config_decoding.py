@@ -1,7 +1,5 @@
 """Decodes secret values and config file contents from request bodies."""
 
-from __future__ import annotations
-
 import base64
 
 import trio

@@ -1,7 +1,5 @@
 """Compares the encrypted value of a stored secret with a plaintext value."""
 
-from __future__ import annotations
-
 from api.dispatch.call import Call
 from consensus.model.secret import Secret, SecretUnavailable
 

@@ -5,8 +5,6 @@ the update stores is recorded with those same limited permissions, so an unrelat
 the inputs.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from api.auth.identity import StoredInputRestriction

@@ -1,7 +1,5 @@
 """Asks nodes whether a changed mount would hide the files in a volume."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from api.dispatch.call import Call

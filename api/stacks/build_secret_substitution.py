@@ -1,7 +1,5 @@
 """Substitutes the values of a stack's secret variables into an image build request. Does no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec

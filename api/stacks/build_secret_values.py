@@ -1,7 +1,5 @@
 """Extra values for a stack's build secrets: managed database passwords, and a digest for the build cache."""
 
-from __future__ import annotations
-
 import hmac
 
 import msgspec

@@ -1,7 +1,5 @@
 """Validates a change to a stack's build settings, and tells the user when it will take effect."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from api.deploy_engine.model.desired_state import DeployNote

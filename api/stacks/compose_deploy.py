@@ -1,7 +1,5 @@
 """Deploys a compose project as a stack."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress

@@ -4,8 +4,6 @@ The leader decides when each step is due. Each step is one batch of Raft command
 deploy's version is unchanged, so a superseded deploy changes nothing. All steps raise ApiError on failure.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from functools import partial
 from typing import Any

@@ -3,8 +3,6 @@
 Authors of compose files often assume that these paths are on their own machine, but they refer to the cluster's nodes.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterable

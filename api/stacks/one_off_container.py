@@ -4,8 +4,6 @@ The service's dependencies are created, updated or started. The deployed service
 unchanged.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any, Literal
 

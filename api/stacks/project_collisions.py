@@ -5,8 +5,6 @@ service with the stack gets a number, which is stored as a label on its apps and
 avoid pruning the other project's services. The first project has no such label.
 """
 
-from __future__ import annotations
-
 from itertools import count
 
 from msgspec.structs import replace

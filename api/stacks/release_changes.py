@@ -6,8 +6,6 @@ continues in the background without the client. If that node stops, the release 
 starts over.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial

@@ -3,8 +3,6 @@
 The checkpoint records the objects that the last deploy replaced.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from functools import partial
 

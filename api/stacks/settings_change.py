@@ -3,8 +3,6 @@
 The deploy uses the stack's stored definition, so it needs no git server, registry or build.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 from itertools import islice
 

@@ -1,7 +1,5 @@
 """Warns about volumes with the same `name:`, which docker compose projects share but stacks do not."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 from api.deploy_engine.model.desired_state import DeployNote, DesiredObjects

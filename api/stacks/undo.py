@@ -1,7 +1,5 @@
 """Undoes the last change to a stack's code or settings by rolling back to the preceding deploy."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec.structs import asdict, replace

@@ -1,7 +1,5 @@
 """API views of floating IP addresses, including the status that each node reports for them."""
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Mapping, Sequence
 

@@ -1,7 +1,5 @@
 """API views of apps, with their settings and current state."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Literal, TypeVar
 

@@ -3,8 +3,6 @@
 An automation is an object that acts on a user's behalf without a request, such as a pipeline or a backup schedule.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from consensus.model.namespace import strip_namespace

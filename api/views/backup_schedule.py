@@ -1,7 +1,5 @@
 """API views of volume backup schedules, with their settings and latest results."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from api.views.automation_owner import find_owner_name

@@ -1,7 +1,5 @@
 """The request body that updates a stack's build settings, and how it is applied to them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec import UNSET, Struct, UnsetType

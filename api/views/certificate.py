@@ -1,7 +1,5 @@
 """API views of TLS certificates. Private keys are never included."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """API views of cloud machines, combining the providers' listings with the cluster's own records."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """API views of containers. Each container in the API corresponds to a task in the Raft state."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """API views of findings, which are a node's machine-readable diagnoses of a container's problems."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from consensus.model.task import TaskStatus

@@ -1,7 +1,5 @@
 """API views of managed databases: synchronous replication status, WAL archives and major upgrades."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from msgspec import Struct

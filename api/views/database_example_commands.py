@@ -3,8 +3,6 @@
 The commands connect to the database, import a dump, empty the database for that, and change the password.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from consensus.model.database_connections import LOGINS, Engine

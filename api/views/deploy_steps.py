@@ -1,7 +1,5 @@
 """API views of the steps of a deploy, from the fetch of its commit to the checks of its services."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
 from typing import Literal

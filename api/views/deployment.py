@@ -1,7 +1,5 @@
 """API views of app deployments, their progress, and an app's revision history."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, Literal
 

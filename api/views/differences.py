@@ -1,7 +1,5 @@
 """Human-readable diffs between two specs or two files."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from difflib import SequenceMatcher
 from typing import Any

@@ -1,7 +1,5 @@
 """API views of domains, with their HTTP routes, their certificates, and the nodes that serve them."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from functools import cache

@@ -4,8 +4,6 @@ A route with `durable_responses` holds back each HTTP response until the app's p
 a second node.
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """Redacts the values of environment variables and request headers for read-only clients."""
 
-from __future__ import annotations
-
 from typing import Any, TypeVar, cast
 
 from msgspec import Struct

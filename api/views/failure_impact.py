@@ -1,7 +1,5 @@
 """Failure impact analysis: what happens to the cluster, domains, apps and volumes if a machine fails."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Literal
 

@@ -4,8 +4,6 @@ Each step must lead to a new state, in which the first step is a different one. 
 command that deploys the correction, and a failure that predates the current settings is only deployed again.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Counts healthy and unhealthy nodes, containers and services, incrementally as the cluster state changes."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable
 from typing import Literal, NamedTuple

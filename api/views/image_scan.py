@@ -1,7 +1,5 @@
 """API views of image vulnerability scans."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from consensus.encoding.timestamp import format_utc

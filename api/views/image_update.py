@@ -1,7 +1,5 @@
 """API views of automatic image updates: the result of the last check of an app's tags for new images."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from api.views.automation_owner import find_owner_name

@@ -1,7 +1,5 @@
 """API views of jobs and their runs."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from api.views.automation_owner import find_owner_name

@@ -1,7 +1,5 @@
 """A lazy mapping that computes each value on first access."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import TypeVar
 

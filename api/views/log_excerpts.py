@@ -1,7 +1,5 @@
 """Removes the log lines from stored failure messages, for clients without the permission `logs:read`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from consensus.model.alert import LOG_LINES_PREFIX

@@ -1,7 +1,5 @@
 """Chooses the next steps for lost volumes and host paths."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from api.interfaces.next_step import NextStep

@@ -1,7 +1,5 @@
 """API views of where the live files of each mount are, and how to reach them."""
 
-from __future__ import annotations
-
 import posixpath
 import shlex
 from collections import defaultdict

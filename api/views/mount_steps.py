@@ -1,7 +1,5 @@
 """The ways forward after a deploy was refused because of a mount."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterable, Sequence
 

@@ -1,7 +1,5 @@
 """API views of namespaces, with counts of the objects in each."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from msgspec import Struct

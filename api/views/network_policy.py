@@ -1,7 +1,5 @@
 """API views of network policies, with the containers that they select."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from consensus.model.network_policy import EgressRule, IngressRule, NetworkPolicy, Selector

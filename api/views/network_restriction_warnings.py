@@ -1,7 +1,5 @@
 """Warnings about network restrictions ("guards") that nodes without the overlay network cannot enforce."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from consensus.model.app import App

@@ -1,7 +1,5 @@
 """API views of nodes, which combine the Raft state with resource metrics from gossip."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from msgspec import Struct

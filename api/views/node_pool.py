@@ -1,7 +1,5 @@
 """API views of node pools, with their current size and cost."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 from msgspec.structs import asdict
 

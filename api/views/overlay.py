@@ -1,7 +1,5 @@
 """API views of the overlay network: its address ranges, and each node's subnets and status."""
 
-from __future__ import annotations
-
 import ipaddress
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """API views of CI/CD pipelines."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """API views of CI/CD pipeline runs."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from api.views.log_excerpts import format_run_message

@@ -1,7 +1,5 @@
 """Describes how long the cluster will wait for a slow-starting replica to open its port."""
 
-from __future__ import annotations
-
 from consensus.encoding.timestamp import format_utc
 from consensus.model.container_findings import FindingKind
 from consensus.model.deployment import DeploymentStatus

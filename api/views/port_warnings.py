@@ -1,7 +1,5 @@
 """Warns if a stack's `web` service is running but does not listen on its port."""
 
-from __future__ import annotations
-
 from consensus.model.app import App
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.namespace import strip_namespace

@@ -1,7 +1,5 @@
 """API structs for rolling reboots: the request, the preflight results and the progress."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 

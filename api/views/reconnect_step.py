@@ -1,7 +1,5 @@
 """The next step of a restored stack that no longer follows its git repository."""
 
-from __future__ import annotations
-
 from api.interfaces.next_step import NextStep
 from api.views.stack_summary import format_name_list
 from consensus.model.saved_git_source import SavedGitSource

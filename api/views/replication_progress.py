@@ -1,7 +1,5 @@
 """The API view of a volume's progress towards the storage pool and replicas that its policy requires."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Literal
 

@@ -1,7 +1,5 @@
 """API views of restore tests, which verify a stack's backups by restoring them in isolation."""
 
-from __future__ import annotations
-
 import math
 from typing import Literal
 

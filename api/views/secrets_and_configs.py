@@ -1,7 +1,5 @@
 """API views of secrets, config files and their versions."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from api.views.container import format_optional_time

@@ -1,7 +1,5 @@
 """API views of security policies, which restrict the images that may run."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 from msgspec import Struct

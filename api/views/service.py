@@ -1,7 +1,5 @@
 """API views of services, with their DNS names and endpoints."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """Words the progress of a deploy's services as sentences for people."""
 
-from __future__ import annotations
-
 from api.views.deployment import describe_rollout_step
 from consensus.model.app import App
 from consensus.model.deployment import DeploymentStatus

@@ -3,8 +3,6 @@
 A stack may also be deployed from a git repository.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Mapping, Sequence
 from functools import cached_property
 from typing import Any

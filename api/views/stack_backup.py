@@ -1,7 +1,5 @@
 """API views of the cluster's backup policy, the backups of stacks, and recovery points."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterable, Mapping
 from typing import Literal

@@ -1,7 +1,5 @@
 """API views of stack deploys, with their author, changes, progress and result."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec import Struct

@@ -3,8 +3,6 @@
 Drift consists of requested changes that are not applied yet, and of manual changes to services.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from typing import Literal

@@ -1,7 +1,5 @@
 """API views of a stack's failed deploy or build: its root cause, its effect on the site, and the next step."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 from msgspec import Struct

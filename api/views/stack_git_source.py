@@ -1,7 +1,5 @@
 """API structs for a stack's source: the git repository from which the stack is deployed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """API views of a stack's history entries (deploys, builds, rollbacks and restores), and their log lines."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Literal
 

@@ -1,7 +1,5 @@
 """Chooses the next steps for a stack's status, and explains why its site is not running."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace

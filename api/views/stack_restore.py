@@ -1,7 +1,5 @@
 """API views of stack restores."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Computes a stack's overall status, with a one-sentence explanation."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Literal
 

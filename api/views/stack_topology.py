@@ -1,7 +1,5 @@
 """The API view of a stack's topology: the dependencies, volumes, nodes and limits of each of its services."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec import Struct

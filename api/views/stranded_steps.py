@@ -1,7 +1,5 @@
 """Chooses the next steps for replicas whose volumes or host paths are on a drained or cordoned node."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from api.interfaces.next_step import NextStep

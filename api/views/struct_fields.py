@@ -1,7 +1,5 @@
 """Copies fields between Structs."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec import Struct

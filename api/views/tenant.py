@@ -1,7 +1,5 @@
 """API views of tenants and their resource usage."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import pairwise
 from typing import Literal

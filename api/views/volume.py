@@ -1,7 +1,5 @@
 """API views of volumes, the containers that mount them, and retained ("kept") copies of their data."""
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Collection, Mapping

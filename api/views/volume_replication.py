@@ -1,7 +1,5 @@
 """API views of volume replication: replicas (mirrors) and their lag, moves between nodes, and failovers."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 
 from msgspec import Struct

@@ -3,8 +3,6 @@
 Such data is in the container's writable layer, and is lost when the container is replaced.
 """
 
-from __future__ import annotations
-
 import itertools
 import posixpath
 import re

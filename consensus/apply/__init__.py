@@ -93,8 +93,6 @@ database_reports.py         databases and their WAL streams; database_restore_up
 message_wording.py          the wording of refusals and stored alerts at each feature level
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import cache
 from typing import Any

@@ -1,7 +1,5 @@
 """Applies access control commands: custom roles, groups, and notes for the audit log."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from msgspec.structs import replace

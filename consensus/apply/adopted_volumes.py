@@ -3,8 +3,6 @@
 The project's node copies the project's data. These functions name those copies, and bind them to the stack's volumes.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus.apply import database_reports, volume_copy_tracking, volume_data_replacement

@@ -3,8 +3,6 @@
 Raising an existing alert again only updates its message, and keeps its acknowledgement.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus.apply.draft import Draft

@@ -1,7 +1,5 @@
 """Applies commands for alert receivers (notification destinations) and for silences."""
 
-from __future__ import annotations
-
 from consensus.apply import generic_rows
 from consensus.apply.draft import Draft
 from consensus.commands import (

@@ -5,8 +5,6 @@ the app). It *adopts* the engine volumes of an existing container by copying the
 deletes a volume.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 

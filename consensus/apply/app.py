@@ -1,7 +1,5 @@
 """Applies the commands that deploy, scale, stop, start, restart and delete apps."""
 
-from __future__ import annotations
-
 from collections import deque
 from heapq import nsmallest
 

@@ -3,8 +3,6 @@
 A stack has at most one backup in progress.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import asdict, replace
 
 from consensus import commands

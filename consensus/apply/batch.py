@@ -3,8 +3,6 @@
 Each command sees the changes of the commands before it, and one refusal discards all changes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Applies commands that set and delete the sources of the app template catalog."""
 
-from __future__ import annotations
-
 from consensus.apply.draft import Draft
 from consensus.commands import DeleteCatalogSource, SetCatalogSource
 from consensus.model.catalog_source import CatalogSource

@@ -1,7 +1,5 @@
 """Applies commands for TLS certificates: uploads, renewals, and the leader's ACME orders."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus.apply.draft import Draft

@@ -1,7 +1,5 @@
 """Applies the commands that rewind schedules and timestamps after a wrong clock set them in the future."""
 
-from __future__ import annotations
-
 import math
 from typing import Any
 

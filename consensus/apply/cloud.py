@@ -1,7 +1,5 @@
 """Applies commands for cloud providers, and for the machines that the cluster provisions through them."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus.apply import generic_rows

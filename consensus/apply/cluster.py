@@ -1,7 +1,5 @@
 """Applies cluster-level commands: bootstrap, key and CA rotation, and raising the feature level."""
 
-from __future__ import annotations
-
 import msgspec
 
 from consensus.apply.draft import Draft

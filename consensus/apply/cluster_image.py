@@ -1,7 +1,5 @@
 """Applies commands for the cluster's built-in image registry: pushing, untagging and pruning images."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 
 from msgspec.structs import replace

@@ -4,8 +4,6 @@ The project's node reports each stage: copying the data, stopping the project, a
 adoption is aborted and reverted.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus.apply import adopted_volumes, stack_deploy

@@ -4,8 +4,6 @@ A transfer starts with the deployment that adds the volume, and follows that dep
 model/data_transfer.py.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus.apply import volume_copy_tracking, volume_group

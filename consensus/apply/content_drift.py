@@ -3,8 +3,6 @@
 These changes do not show in the apps' specs, so comparing specs misses them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec.structs import replace

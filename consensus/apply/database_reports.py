@@ -3,8 +3,6 @@
 The WAL stream replicates commits to a standby node. Restores and upgrades are in `database_restore_upgrade`.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus.apply import alert

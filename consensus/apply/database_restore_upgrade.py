@@ -3,8 +3,6 @@
 Each replaces a managed database's data, and switches the app to the server image that can open the new data.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus.apply import app as apps

@@ -1,7 +1,5 @@
 """Manages a stack deploy's recovery point (`DeployPoint`): volume snapshots taken before new code runs."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import TypeVar
 

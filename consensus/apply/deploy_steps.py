@@ -1,7 +1,5 @@
 """Records when each step of a stack deploy began. The containers that show it may be gone when the deploy is read."""
 
-from __future__ import annotations
-
 from typing import get_args
 
 from msgspec.structs import replace

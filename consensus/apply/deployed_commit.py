@@ -4,8 +4,6 @@ The commit is stored with fingerprints (hashes) of the stack's objects. An objec
 fingerprint is reported as drift.
 """
 
-from __future__ import annotations
-
 from msgspec import UNSET
 from msgspec.structs import replace
 

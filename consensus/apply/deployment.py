@@ -3,8 +3,6 @@
 Users create, promote and roll back deployments; the leader advances them step by step.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from msgspec.structs import replace

@@ -3,8 +3,6 @@
 Each hook is stored as a run owned by the deployment, so that its logs survive changes to the app.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus.apply import job_run as runs

@@ -4,8 +4,6 @@ Automated objects, such as pipelines, backup schedules and alert receivers, act 
 permissions. A user who changes such a destination becomes responsible for it, in addition to the owner.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Applies nodes' health reports about domains, and changes to a domain's custom and maintenance pages."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus.apply.draft import Draft

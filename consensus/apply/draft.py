@@ -4,8 +4,6 @@ Command handlers write to a draft. If a handler refuses the command, the draft i
 draft keeps the indexes in sync with the tables, and collects the emitted events.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable
 from heapq import nsmallest

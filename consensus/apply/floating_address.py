@@ -1,7 +1,5 @@
 """Applies commands for floating IP addresses, which move between nodes by VRRP or a cloud provider."""
 
-from __future__ import annotations
-
 import ipaddress
 
 from msgspec.structs import replace

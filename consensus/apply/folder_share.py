@@ -1,7 +1,5 @@
 """Applies the command that replaces a local volume's data with the folder that the volume was made from."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus.apply import volume_copy_tracking, volume_group

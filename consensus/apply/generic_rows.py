@@ -3,8 +3,6 @@
 A resource type with its own rules checks them first and then calls these functions, as network_policy.py does.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

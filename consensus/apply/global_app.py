@@ -3,8 +3,6 @@
 The leader chooses the nodes. Each chosen node gets its own replica slot.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus.apply.draft import Draft

@@ -4,8 +4,6 @@
 further node, the alert `host-path-split` says so. It stays until it is acknowledged or the split has ended.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Collection
 from shlex import quote

@@ -1,7 +1,5 @@
 """Moves the home of a host path to another node, for `volume move` and for a restore of the path."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus.apply import host_path_home, task

@@ -1,7 +1,5 @@
 """Validates the HTTP routes of apps. Each combination of domain and path belongs to one app."""
 
-from __future__ import annotations
-
 from consensus.apply.draft import Draft
 from consensus.log.feature_levels import DOMAINS_OF_NAMESPACES, ROUTE_LOGINS, ROUTE_TLS_CHOICES
 from consensus.model.app_spec import AppSpec

@@ -1,7 +1,5 @@
 """Stores the API responses of requests with an Idempotency-Key, and bounds the size of their table."""
 
-from __future__ import annotations
-
 from consensus.apply.draft import MAX_IDEMPOTENCY_KEYS, Draft
 from consensus.commands import ClaimRequest, StoreResponses
 from consensus.model.request_origin import ONCE_TTL_S, StoredResponse, find_unexpired_record

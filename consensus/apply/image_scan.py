@@ -1,7 +1,5 @@
 """Stores the results of image vulnerability scans."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus.apply.draft import Draft

@@ -3,8 +3,6 @@
 `Draft` creates and deletes the `ImageCheck` rows together with their apps.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus.apply import deployment

@@ -1,7 +1,5 @@
 """Applies commands for batch and cron jobs: users' changes, and the leader's decisions about their runs."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus.apply import job_run as runs

@@ -3,8 +3,6 @@
 The reports about a run's tasks advance the run until it has succeeded or failed.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

@@ -3,8 +3,6 @@
 Expired tokens are deleted when the next token is created.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus.apply import generic_rows

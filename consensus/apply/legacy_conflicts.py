@@ -4,8 +4,6 @@ The checks apply only while the cluster's feature level is below `OPERATIONS`. F
 replaces them. Replaying old log entries, and clusters with old nodes, need the same results and the same messages.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from consensus.log.feature_levels import OPERATIONS

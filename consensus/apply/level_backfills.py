@@ -4,8 +4,6 @@ A backfill runs once, when the cluster reaches its level. `draft.state` then has
 earlier backfills. `draft.before` is the state of the old level, so queries on it follow the old rules.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus.apply.deployed_commit import resolve_failed_run_if_deployed

@@ -4,8 +4,6 @@ A provider controls its users' membership in the groups and tenants that its map
 alone.
 """
 
-from __future__ import annotations
-
 import itertools
 import re
 from collections.abc import Sequence

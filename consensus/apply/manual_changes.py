@@ -1,7 +1,5 @@
 """Detects a stack's manual changes (drift): how its live specs differ from those rendered from its files."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import TypeVar
 

@@ -4,8 +4,6 @@ These texts are part of the replica fingerprint and of the audit log, so all nod
 can therefore change only at a new feature level.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus.log.feature_levels import STANDARD_TERMS, STORED_DECISIONS

@@ -1,7 +1,5 @@
 """Maintains the records of which migrations have started on which data (`consensus.model.migration_record`)."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Sequence
 from itertools import takewhile
 

@@ -1,7 +1,5 @@
 """Derives the migration records from the stacks' histories, once, when the cluster reaches feature level 9."""
 
-from __future__ import annotations
-
 import math
 
 from consensus.apply.draft import Draft

@@ -1,7 +1,5 @@
 """Applies the commands that record which sources have their homes in a stack's volumes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from msgspec.structs import replace

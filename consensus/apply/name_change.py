@@ -1,7 +1,5 @@
 """Records the deletions and creations of names that exist in several namespaces (see `NameChange`)."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus.apply.draft import Draft

@@ -8,8 +8,6 @@ must be in that namespace. Apps in `depends_on`, and apps and services in `servi
 namespace, as in ``shop/web``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any, TypeVar, cast
 

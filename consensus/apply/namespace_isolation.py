@@ -1,7 +1,5 @@
 """Enforces namespace isolation: specs cannot use other namespaces' objects, and objects cannot move."""
 
-from __future__ import annotations
-
 from consensus.apply.draft import Draft
 from consensus.model.app_spec import AppSpec
 from consensus.model.workload import WorkloadSpec

@@ -5,8 +5,6 @@ ownership that ends, the status of its stack is deleted, and its images move to 
 is deleted, so an admin can grant it to a later owner.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable
 

@@ -3,8 +3,6 @@
 Each node enforces them from its copy of the cluster state.
 """
 
-from __future__ import annotations
-
 from consensus.apply import generic_rows
 from consensus.apply.draft import Draft
 from consensus.commands import CreateNetworkPolicy, UpdateNetworkPolicy

@@ -1,7 +1,5 @@
 """Applies node commands: joining, status changes, maintenance, labels, reports and removal."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus.apply import alert, floating_address, host_path_home, pre_update_snapshot, subnets, volume_group

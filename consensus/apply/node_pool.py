@@ -1,7 +1,5 @@
 """Applies commands for node pools: groups of cloud machines that the cluster scales automatically."""
 
-from __future__ import annotations
-
 from consensus.apply import cloud, generic_rows
 from consensus.apply.draft import Draft
 from consensus.commands import CreateNodePool, DeleteCloudMachine, DeleteNodePool, ReportNodePool, UpdateNodePool

@@ -4,8 +4,6 @@ An `Operation` row acts as the lock for an operation that has no other row in th
 operation is in progress.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus.apply import database_restore_upgrade

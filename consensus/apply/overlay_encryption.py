@@ -3,8 +3,6 @@
 It can be enabled only if every node supports it, and disabled only if no network policy requires it.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus.apply.draft import Draft

@@ -4,8 +4,6 @@ Such an object (a *delegate*) acts with its owner's permissions. Its creator bec
 stopped when that user is deleted. *Power over nodes* means privileged access to the hosts, and is granted separately.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec.structs import replace

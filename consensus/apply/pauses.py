@@ -4,8 +4,6 @@ Each command that stops one service records a pause. `stack stop` and deploys us
 entry with one that removes these records again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from consensus.apply import app, deployment, job, stack_state

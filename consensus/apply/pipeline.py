@@ -1,7 +1,5 @@
 """Applies commands for CI/CD pipelines: their settings, and the triggers that start their runs."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus.apply import alert, generic_rows

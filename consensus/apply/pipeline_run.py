@@ -3,8 +3,6 @@
 Each pipeline has at most one running run; the others are pending or have ended.
 """
 
-from __future__ import annotations
-
 from typing import cast
 
 from msgspec import UNSET

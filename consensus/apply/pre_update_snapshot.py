@@ -3,8 +3,6 @@
 A requested snapshot is *due* until the volume's node has taken it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace

@@ -5,8 +5,6 @@ preview takes only an unused namespace, and creates its own tenant for it. The p
 namespace still belongs to that tenant.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from typing import assert_never
 

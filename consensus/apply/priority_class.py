@@ -1,7 +1,5 @@
 """Applies commands that create and delete scheduling priority classes. Built-in ones cannot be deleted."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from consensus.apply.draft import Draft

@@ -3,8 +3,6 @@
 Any other new service of the same name starts with new volumes, as with Docker.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus.apply.draft import Draft

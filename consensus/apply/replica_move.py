@@ -3,8 +3,6 @@
 A move starts a replacement on the target node, and is complete when the old replica is deleted.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus.apply.draft import Draft

@@ -4,8 +4,6 @@ A slot is a replica's number within its app, starting at 1. It holds one desired
 other.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections import Counter
 from collections.abc import Iterable

@@ -6,8 +6,6 @@ Idempotency keys are kept for `ONCE_TTL_S`, up to `draft.MAX_IDEMPOTENCY_KEYS` o
 nothing, so its key can be used again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from consensus.apply import (

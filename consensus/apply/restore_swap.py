@@ -4,8 +4,6 @@ It is one batch, so it takes effect completely or not at all. The batch starts w
 `FinishSwap`. Between them are the ordinary commands for secrets, volumes, apps and jobs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec import UNSET

@@ -1,7 +1,5 @@
 """Records which ownership of a namespace a row, or the backups of a schedule, belong to."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus.apply.draft import Draft

@@ -3,8 +3,6 @@
 The app's history and deployments expire too soon to serve that purpose.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from consensus.apply.draft import Draft

@@ -3,8 +3,6 @@
 Each stage change and its effect on the node are one log entry, so a new leader never finds a half-finished step.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus.apply import alert, legacy_conflicts, node

@@ -3,8 +3,6 @@
 The command handlers for deployments are in `deployment`. Both those handlers and the handlers for apps use this module.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from typing import Any

@@ -3,8 +3,6 @@
 Code uses go through the Raft log, so each code works only once across the cluster.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus.apply.draft import Draft

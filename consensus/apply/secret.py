@@ -1,7 +1,5 @@
 """Applies commands that create, update and delete versioned secrets."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus.apply import secret_config_versions

@@ -1,7 +1,5 @@
 """Shared versioning logic for secrets and config files: retention, usage checks and access times."""
 
-from __future__ import annotations
-
 from typing import Any, TypeVar
 
 from msgspec.structs import replace

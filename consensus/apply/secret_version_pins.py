@@ -4,8 +4,6 @@ If a spec names no version, each deployment picks the newest one and stores it i
 digests. So replicas that start later get the same values, and a rollback restores the earlier ones.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import TypeVar
 

@@ -1,7 +1,5 @@
 """Applies commands for image security policies, and checks specs' images against those policies."""
 
-from __future__ import annotations
-
 from consensus.apply import generic_rows
 from consensus.apply.draft import Draft
 from consensus.commands import DeleteSecurityPolicy, UpdateSecurityPolicy

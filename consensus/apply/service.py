@@ -3,8 +3,6 @@
 A service is created either automatically for an app, or explicitly by a user.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from msgspec.structs import replace

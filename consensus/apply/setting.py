@@ -1,7 +1,5 @@
 """Applies commands that change and reset cluster-wide settings."""
 
-from __future__ import annotations
-
 from consensus.apply import certificate
 from consensus.apply.draft import Draft
 from consensus.commands import ChangeSettings, SetSetting, UnsetSetting

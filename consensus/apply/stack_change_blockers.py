@@ -1,7 +1,5 @@
 """Determines which rollouts and migrations in progress a stack's next change must wait for or abort."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 
 from msgspec import Struct

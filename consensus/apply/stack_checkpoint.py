@@ -1,7 +1,5 @@
 """Stores and deletes stack checkpoints: the saved pre-deploy state to which a stack can be rolled back."""
 
-from __future__ import annotations
-
 from consensus.apply.draft import Draft
 from consensus.commands import SetStackCheckpoint
 from consensus.model.stack_checkpoint import StackCheckpoint

@@ -3,8 +3,6 @@
 A restore test verifies a stack's backup by restoring it into a temporary clone.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

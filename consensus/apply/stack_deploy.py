@@ -4,8 +4,6 @@ A stack is a group of apps and jobs that are deployed together, as from a Compos
 changes that users make while a deploy is in progress (*open*).
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Iterator, Sequence
 from typing import Any
 

@@ -3,8 +3,6 @@
 This module lists them and records their results. It also restores old versions of them without running them again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from msgspec.structs import replace

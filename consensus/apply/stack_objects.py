@@ -4,8 +4,6 @@ A *capture* is a copy of the members' specs. It shows either the members as they
 without half-finished deploys, to be saved for a rollback or a backup.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, TypeVar
 

@@ -4,8 +4,6 @@ Comparing the live specs with the rendering reveals manual changes. An app's ren
 is created or its update is promoted. Otherwise a failed update would look like a manual change that reverted it.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus.apply import stack_state

@@ -3,8 +3,6 @@
 The step that replaces the stack's objects and data is in `restore_swap`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

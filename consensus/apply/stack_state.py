@@ -3,8 +3,6 @@
 The current deploy changes in the same log entry that decides a deploy's or a restore's result.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

@@ -3,8 +3,6 @@
 It starts and stops no containers.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus.apply import rollout, stack_state

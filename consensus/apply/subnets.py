@@ -3,8 +3,6 @@
 If the address ranges are exhausted, a node works without a subnet, and an alert stays raised until it gets one.
 """
 
-from __future__ import annotations
-
 import ipaddress
 
 from msgspec.structs import replace

@@ -3,8 +3,6 @@
 They would otherwise change the data for a version that never serves.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from consensus.apply import app as apps

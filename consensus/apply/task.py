@@ -3,8 +3,6 @@
 A task is the cluster's record of one replica of an app, or of one attempt of a job.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

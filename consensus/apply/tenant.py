@@ -4,8 +4,6 @@
 job, a volume or a service, including rollbacks, scaling and batches.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 from typing import Any

@@ -1,7 +1,5 @@
 """Maintains the alert about domains that are saved in a stack's settings, but that no app serves."""
 
-from __future__ import annotations
-
 from consensus.apply import alert
 from consensus.apply.draft import Draft
 from consensus.log.feature_levels import STACK_INTENT

@@ -1,7 +1,5 @@
 """Applies commands for users, API keys and revoked tokens."""
 
-from __future__ import annotations
-
 from collections.abc import Set
 
 from msgspec.structs import replace

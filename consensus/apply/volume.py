@@ -1,7 +1,5 @@
 """Applies commands that create named volumes, and binds local volumes to nodes on first use."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus.apply import (

@@ -3,8 +3,6 @@
 A volume has at most one backup in progress.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus.apply import alert

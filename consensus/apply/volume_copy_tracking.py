@@ -10,8 +10,6 @@ to copies left behind by a failover if all their data had been replicated. `disc
 downloads of unfinished restores.
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 from msgspec.structs import replace

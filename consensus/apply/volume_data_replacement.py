@@ -3,8 +3,6 @@
 A volume's data is a *copy* on one node. Replaced data normally becomes a *kept* copy, which can be restored later.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from msgspec.structs import replace

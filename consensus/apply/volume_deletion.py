@@ -1,7 +1,5 @@
 """Applies the command that deletes a named volume."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus.apply import (

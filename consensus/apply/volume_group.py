@@ -8,8 +8,6 @@ A node deletes its mirror only after `_discard` has marked it for deletion. That
 data, or after a user has deleted the volume. If a mirror loses its record in any other way, its node keeps the data.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 
 from msgspec.structs import replace

@@ -3,8 +3,6 @@
 A handover is a planned move that loses no data. A failover promotes a mirror after the writer is lost.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Access levels of the built-in roles, and the resources and verbs of permissions for custom roles."""
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Mapping
 

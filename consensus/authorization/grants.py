@@ -4,8 +4,6 @@ Built-in roles have an access level, and custom roles have a list of permissions
 level in the tenant's namespaces. Permissions in a stack's namespace also apply to its pull request previews.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from msgspec import Struct

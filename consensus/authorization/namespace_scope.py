@@ -1,7 +1,5 @@
 """The scope of a permission: the set of namespaces in which it applies."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 

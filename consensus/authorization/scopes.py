@@ -1,7 +1,5 @@
 """Resolves a permission's scope, such as ``tenant/NAME`` or ``namespace/NAME``, to a set of namespaces."""
 
-from __future__ import annotations
-
 from consensus.model.access import ANY
 from consensus.store import secondary_indexes
 from consensus.store.state import State

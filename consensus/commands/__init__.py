@@ -56,8 +56,6 @@ database.py         databases: the streams of their WAL, their restores and thei
 # AnyCommand lists what this package exports, so there is no `__all__`.
 # mypy: implicit-reexport
 
-from __future__ import annotations
-
 from consensus.commands.access import (
     CreateGroup,
     CreateRole,

@@ -1,7 +1,5 @@
 """Raft commands that manage roles and groups, and write to the audit log."""
 
-from __future__ import annotations
-
 from msgspec import field
 
 from consensus.commands.base import Command

@@ -1,7 +1,5 @@
 """Raft commands that manage floating IP addresses."""
 
-from __future__ import annotations
-
 from consensus.commands.base import Command, CreateRow, DeleteRow
 from consensus.model.floating_address import FloatingAddress
 

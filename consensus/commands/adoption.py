@@ -3,8 +3,6 @@
 `deploy` is the id of the adopting deploy. The project's node may safely repeat each command.
 """
 
-from __future__ import annotations
-
 from consensus.commands.base import Command
 from consensus.model.compose_adoption import AdoptedContainer
 

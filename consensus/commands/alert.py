@@ -1,7 +1,5 @@
 """Raft commands that raise, resolve and acknowledge alerts."""
 
-from __future__ import annotations
-
 from consensus.commands.base import Command
 from consensus.model.alert import Alert
 

@@ -1,7 +1,5 @@
 """Raft commands that manage alert receivers and silences, and record the notifications that were sent."""
 
-from __future__ import annotations
-
 from msgspec import field
 
 from consensus.commands.base import Command, CreateRow, DeleteRow, UpdateRow

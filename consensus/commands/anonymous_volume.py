@@ -1,7 +1,5 @@
 """Raft commands for anonymous volumes, which containers get without a spec naming them. Node agents propose them."""
 
-from __future__ import annotations
-
 from consensus.commands.base import Command
 
 

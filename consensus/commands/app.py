@@ -1,7 +1,5 @@
 """Raft commands for apps: changes by users, and the leader's autoscaling and placement of global apps."""
 
-from __future__ import annotations
-
 from consensus.commands.base import Command
 from consensus.model.app_spec import AppSpec
 

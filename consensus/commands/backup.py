@@ -1,7 +1,5 @@
 """Raft commands for scheduled volume backups: user requests, leader decisions and node reports."""
 
-from __future__ import annotations
-
 from consensus.commands.base import Command
 from consensus.model.backup import BackupSpec
 

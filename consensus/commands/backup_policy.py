@@ -1,7 +1,5 @@
 """Raft commands for the cluster's backup policy, and for the stack backups (recovery points) made under it."""
 
-from __future__ import annotations
-
 from consensus.commands.base import Command
 from consensus.model.backup_policy import CheckReport, PointReport, PolicySettings, StackBackupSettings
 from consensus.model.ownership import Person

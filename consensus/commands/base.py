@@ -1,7 +1,5 @@
 """The base class of all Raft commands, and generic create, update and delete commands for simple resources."""
 
-from __future__ import annotations
-
 from typing import Generic, TypeVar
 
 from msgspec import Struct

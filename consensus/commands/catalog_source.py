@@ -1,7 +1,5 @@
 """Raft commands that manage the sources of the app catalog."""
 
-from __future__ import annotations
-
 from consensus.commands.base import Command
 from consensus.model.catalog_source import CatalogSource
 

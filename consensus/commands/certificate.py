@@ -1,7 +1,5 @@
 """Raft commands that manage TLS certificates for domains."""
 
-from __future__ import annotations
-
 from consensus.commands.base import Command
 from consensus.model.certificate import AcmeAccount, Certificate, CertificateOrder, IssuedCertificate, Source
 from consensus.model.secret import DataKey

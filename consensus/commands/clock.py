@@ -1,7 +1,5 @@
 """Raft commands that correct stored timestamps after a clock was wrong."""
 
-from __future__ import annotations
-
 from consensus.commands.base import Command
 
 

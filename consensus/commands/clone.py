@@ -1,7 +1,5 @@
 """Raft commands for stack clones, and for restore tests, which restore a backup into a temporary clone."""
 
-from __future__ import annotations
-
 from consensus.commands.base import Command
 from consensus.model.clone import Clone, RestoreTestResult
 

@@ -1,7 +1,5 @@
 """Raft commands that manage cloud providers and the machines that the cluster creates there."""
 
-from __future__ import annotations
-
 from consensus.commands.base import Command, CreateRow, DeleteRow, UpdateRow
 from consensus.model.cloud_machine import CloudMachine, MachineJoinStage, MachinePhase
 from consensus.model.cloud_provider import CloudProvider

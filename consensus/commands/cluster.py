@@ -1,7 +1,5 @@
 """Raft commands for the cluster itself: its creation, its keys and its feature level."""
 
-from __future__ import annotations
-
 from consensus.commands.base import Command
 from consensus.model.cluster import CaRotation, Cluster
 from consensus.model.secret import DataKey

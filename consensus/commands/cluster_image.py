@@ -1,7 +1,5 @@
 """Raft commands for the images in the cluster's built-in registry."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from consensus.commands.base import Command

@@ -1,7 +1,5 @@
 """Raft commands that manage versioned config files."""
 
-from __future__ import annotations
-
 from consensus.commands.base import Command
 from consensus.model.config_file import ConfigFile
 from consensus.model.ownership import AuthorRights

@@ -1,7 +1,5 @@
 """The Raft command that completes copying a replica's own files into new volumes. Node agents propose it."""
 
-from __future__ import annotations
-
 from consensus.commands.base import Command
 
 

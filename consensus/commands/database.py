@@ -1,7 +1,5 @@
 """Raft commands for managed databases: restores, major upgrades and WAL streaming (`consensus.model.database`)."""
 
-from __future__ import annotations
-
 from consensus.commands.base import Command
 from consensus.model.database import DataFacts, ServerImage
 from consensus.model.migration_record import MigrationRecords

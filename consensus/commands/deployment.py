@@ -1,7 +1,5 @@
 """Raft commands for deployments, which roll an app out from one spec to the next."""
 
-from __future__ import annotations
-
 from msgspec import field
 
 from consensus.commands.base import Command

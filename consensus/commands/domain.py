@@ -1,7 +1,5 @@
 """Raft commands that record how domains respond, and set their custom and maintenance pages."""
 
-from __future__ import annotations
-
 from consensus.commands.base import Command
 from consensus.model.domain_health import DomainReport
 

@@ -1,7 +1,5 @@
 """Raft commands for the homes of host paths (`consensus.model.host_path_home`)."""
 
-from __future__ import annotations
-
 from consensus.commands.base import Command
 
 

@@ -1,7 +1,5 @@
 """The Raft command that stores the results of image vulnerability scans."""
 
-from __future__ import annotations
-
 from consensus.commands.base import Command
 from consensus.model.image_scan import ImageScan
 

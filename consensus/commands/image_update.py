@@ -1,7 +1,5 @@
 """Raft commands for automatic image updates of apps with `image_updates`. The leader proposes both."""
 
-from __future__ import annotations
-
 from consensus.commands.base import Command
 from consensus.model.image_update import NewImage
 

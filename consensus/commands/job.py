@@ -1,7 +1,5 @@
 """Raft commands for jobs and their runs: user requests and leader decisions."""
 
-from __future__ import annotations
-
 from consensus.commands.base import Command
 from consensus.model.job import JobSpec
 from consensus.model.job_run import JobRunStatus

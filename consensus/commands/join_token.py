@@ -1,7 +1,5 @@
 """Raft commands for join tokens that expire, or that only some nodes may use."""
 
-from __future__ import annotations
-
 from msgspec import field
 
 from consensus.commands.base import Command, CreateRow, DeleteRow

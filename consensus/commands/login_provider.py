@@ -1,7 +1,5 @@
 """Raft commands that manage OpenID Connect providers, and record their users' logins."""
 
-from __future__ import annotations
-
 from consensus.commands.base import Command, CreateRow, DeleteRow, UpdateRow
 from consensus.model.login_provider import LoginProvider
 

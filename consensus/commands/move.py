@@ -1,7 +1,5 @@
 """Raft commands that move running replicas to other nodes."""
 
-from __future__ import annotations
-
 from consensus.commands.base import Command
 
 

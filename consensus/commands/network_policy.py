@@ -1,7 +1,5 @@
 """Raft commands that create, update and delete network policies."""
 
-from __future__ import annotations
-
 from msgspec import field
 
 from consensus.commands.base import CreateRow, DeleteRow, UpdateRow

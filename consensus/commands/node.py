@@ -1,7 +1,5 @@
 """Raft commands for nodes: membership, status, labels, maintenance and reports."""
 
-from __future__ import annotations
-
 from msgspec import field
 
 from consensus.commands.base import Command

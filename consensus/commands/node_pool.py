@@ -1,7 +1,5 @@
 """Raft commands that manage node pools, which are groups of automatically created cloud machines."""
 
-from __future__ import annotations
-
 from consensus.commands.base import Command, CreateRow, DeleteRow, UpdateRow
 from consensus.model.node_pool import NodePool, NodePoolReport
 

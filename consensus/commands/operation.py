@@ -4,8 +4,6 @@ The commands record operations that the cluster state does not otherwise track (
 queued operations.
 """
 
-from __future__ import annotations
-
 from consensus.commands.base import Command
 from consensus.model.operation import Operation
 

@@ -1,7 +1,5 @@
 """Raft commands that configure the overlay network, and report its state."""
 
-from __future__ import annotations
-
 from consensus.commands.base import Command
 from consensus.model.overlay_network import Encryption, OverlayReport
 

@@ -1,7 +1,5 @@
 """The Raft command that sets the owner of an object."""
 
-from __future__ import annotations
-
 from consensus.commands.base import Command
 from consensus.model.ownership import AuthorRights, Ownership
 

@@ -1,7 +1,5 @@
 """Raft commands for build-and-deploy pipelines and their runs: user requests, leader decisions, node reports."""
 
-from __future__ import annotations
-
 from consensus.commands.base import Command, CreateRow
 from consensus.model.ownership import AuthorRights, Person
 from consensus.model.pipeline import Pipeline, PipelineSpec

@@ -1,7 +1,5 @@
 """Raft commands for pull request previews: Git server events, user requests and leader decisions."""
 
-from __future__ import annotations
-
 from consensus.commands.base import Command
 from consensus.model.preview import PullRequest
 

@@ -1,7 +1,5 @@
 """Raft commands that create and delete scheduling priority classes."""
 
-from __future__ import annotations
-
 from consensus.commands.base import Command
 from consensus.model.priority import PriorityClass
 

@@ -1,7 +1,5 @@
 """Raft commands for rolling reboots of the cluster's machines."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 from msgspec import Struct

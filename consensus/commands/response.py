@@ -1,7 +1,5 @@
 """Raft commands that store the responses to API requests with an Idempotency-Key."""
 
-from __future__ import annotations
-
 from consensus.commands.base import Command
 from consensus.model.request_origin import StoredResponse
 

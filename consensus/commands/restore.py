@@ -4,8 +4,6 @@ A restore first fetches the data, and then swaps it in with one batch. A command
 restore's row has a different version.
 """
 
-from __future__ import annotations
-
 from consensus.commands.base import Command
 from consensus.model.migration_record import MigrationRecords
 from consensus.model.restore import Restore, RestoreStatus, VolumeRestore

@@ -1,7 +1,5 @@
 """Raft commands for users' two-factor authentication (2FA)."""
 
-from __future__ import annotations
-
 from consensus.commands.base import Command
 from consensus.model.second_factor import Proof
 

@@ -1,7 +1,5 @@
 """Raft commands that manage versioned secrets."""
 
-from __future__ import annotations
-
 from consensus.commands.base import Command
 from consensus.model.ownership import AuthorRights
 from consensus.model.secret import SealedValue, Secret

@@ -1,7 +1,5 @@
 """Raft commands that create, update and delete security policies."""
 
-from __future__ import annotations
-
 from consensus.commands.base import CreateRow, DeleteRow, UpdateRow
 from consensus.model.security_policy import SecurityPolicy
 

@@ -1,7 +1,5 @@
 """Raft commands that create, update and delete network services."""
 
-from __future__ import annotations
-
 from consensus.commands.base import Command
 from consensus.model.namespace import DEFAULT
 from consensus.model.service import ServiceChange

@@ -1,7 +1,5 @@
 """Raft commands that change cluster-wide settings."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from consensus.commands.base import Command

@@ -1,7 +1,5 @@
 """Raft commands for stack deploys and their rollback targets."""
 
-from __future__ import annotations
-
 from consensus.commands.base import Command
 from consensus.model.stack_checkpoint import ReplacedObjects, StackCheckpoint
 from consensus.model.stack_deploy import DeployFailure, ObjectChange, StackDeploy, StackDeployStatus

@@ -1,7 +1,5 @@
 """Raft commands for tasks: the leader's scheduling decisions, and status reports from node agents."""
 
-from __future__ import annotations
-
 from msgspec import Struct, field
 
 from consensus.commands.base import Command

@@ -1,7 +1,5 @@
 """Raft commands that manage tenants, their namespaces and their members."""
 
-from __future__ import annotations
-
 from consensus.commands.base import Command
 from consensus.model.namespace import Name
 from consensus.model.tenant import Defaults, Isolation, Tenant, TenantRole

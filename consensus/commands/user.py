@@ -1,7 +1,5 @@
 """Raft commands that manage users and their credentials."""
 
-from __future__ import annotations
-
 from consensus.commands.base import Command
 from consensus.model.user import ApiKey, User
 

@@ -4,8 +4,6 @@ A volume's live copy holds its current data. A kept copy is older data that is r
 `engine_name` is a copy's volume name in the container engine.
 """
 
-from __future__ import annotations
-
 from consensus.commands.base import Command
 from consensus.model.migration_record import MigrationRecords
 from consensus.model.mount_source import MountSource, Separation

@@ -4,8 +4,6 @@ Volumes that are mounted together form a group, with one writer node and mirrors
 and `epoch` is rejected if the group is no longer at that epoch.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct, field
 
 from consensus.commands.base import Command

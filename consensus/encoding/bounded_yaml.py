@@ -7,8 +7,6 @@ recurses in C and a deep document would crash the process.
 All functions may raise yaml.YAMLError and `consensus.encoding.expansion_limits.TooLarge`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager

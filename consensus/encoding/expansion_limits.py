@@ -5,8 +5,6 @@ Aliases, variables, includes and ranges let a few bytes expand to gigabytes. Eve
 request budget, so that many documents, or many passes over one document, cannot multiply the limits.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar

@@ -1,7 +1,5 @@
 """Computes the content digest of a state row, which API clients see as its ETag."""
 
-from __future__ import annotations
-
 import hashlib
 
 import msgspec

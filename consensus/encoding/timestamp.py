@@ -1,7 +1,5 @@
 """Formats and parses timestamps in the API's format, RFC 3339."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from functools import lru_cache
 

@@ -1,7 +1,5 @@
 """HMAC signatures for incoming and outgoing webhooks."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import hmac

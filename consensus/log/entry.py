@@ -3,8 +3,6 @@
 Entries are msgpack maps, so that fields added later get their defaults when old entries are decoded.
 """
 
-from __future__ import annotations
-
 import msgspec
 from msgspec import Struct
 

@@ -6,8 +6,6 @@ ConsensusError
 └── OutcomeUnknown    the command may have been applied, or may be later; retry only with the same command id
 """
 
-from __future__ import annotations
-
 
 class ConsensusError(Exception):
     """Base class of proposal errors. A refused command is not an error: its outcome is a `Refusal`."""

@@ -17,8 +17,6 @@ while `state.feature_level` is lower. Otherwise they would be refused during an 
 effect in every version: if the effect of an old command changes, `apply` must check `draft.state.feature_level`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import cache
 from types import UnionType

@@ -1,7 +1,5 @@
 """Reflection helpers for msgspec structs: their fields, and the struct types that those can contain."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from functools import cache
 from types import UnionType

@@ -1,7 +1,5 @@
 """Custom roles with their permissions, and user groups that grant roles to their members."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 ANY = "*"

@@ -3,8 +3,6 @@
 An add-on ("added") database is one that the user adds through a stack's settings, not through its files.
 """
 
-from __future__ import annotations
-
 from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import strip_namespace
 

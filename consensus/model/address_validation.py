@@ -3,8 +3,6 @@
 Use these checks only for API requests. Stored rows may contain invalid values that earlier versions accepted.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Collection, Iterator

@@ -5,8 +5,6 @@ An example is ``role=frontend, node.arch != arm64, zone in (a, b), disk notin (h
 Keys are labels of the node, or the built-in `node.id` and `node.arch`. A missing label differs from every value.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 

@@ -1,7 +1,5 @@
 """Alerts: records of problems in the cluster that users should know about."""
 
-from __future__ import annotations
-
 import enum
 
 from msgspec import Struct

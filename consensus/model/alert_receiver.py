@@ -1,7 +1,5 @@
 """Alert receivers, which are the destinations of alert notifications, and silences, which suppress them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Annotated, Literal

@@ -1,7 +1,5 @@
 """The short title of each kind of alert, which is shown before the alert's cause and advice."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from consensus.model.alert import Alert, AlertKind

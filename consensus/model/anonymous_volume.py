@@ -5,8 +5,6 @@ with a generated name, so it is listed, backed up, moved and deleted like any ot
 which replica mounts which of these volumes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import TypeVar
 

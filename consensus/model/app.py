@@ -1,7 +1,5 @@
 """The stored state of apps. Their specs, which users write, are in `app_spec`."""
 
-from __future__ import annotations
-
 from msgspec import Struct, field
 
 from consensus.model.app_spec import AppSpec, Port

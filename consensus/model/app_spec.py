@@ -1,7 +1,5 @@
 """The app spec, which is the user-written definition of a long-running app, and its validation."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import Annotated, Literal, Self

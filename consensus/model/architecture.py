@@ -1,7 +1,5 @@
 """Normalizes CPU architecture names, and decides which machines can run which images."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 _NAMES = {

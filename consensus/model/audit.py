@@ -1,7 +1,5 @@
 """The audit log: records of users' requests and their outcomes."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 MAX_AUDIT_RECORDS = 10_000

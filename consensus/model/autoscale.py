@@ -1,7 +1,5 @@
 """Autoscaling settings, with which the cluster adjusts an app's replica count to its CPU usage."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """Scheduled backups of volumes: their schedule, target, retention and latest results."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Iterator

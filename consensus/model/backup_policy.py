@@ -4,8 +4,6 @@ Backups are made per namespace. This module calls every namespace a stack, even 
 jobs and volumes. Each backup writes a recovery point (a restorable snapshot of the stack) to the backup repository.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from typing import Annotated
 

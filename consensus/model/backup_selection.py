@@ -1,7 +1,5 @@
 """The host paths that a stack includes in its backups, and the patterns of the files that it excludes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import permutations
 from typing import Annotated

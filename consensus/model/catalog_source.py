@@ -1,7 +1,5 @@
 """The sources of the app template catalogue: git repositories and uploaded folders."""
 
-from __future__ import annotations
-
 import hashlib
 
 from msgspec import Struct

@@ -3,8 +3,6 @@
 Private keys are encrypted like secret values (`consensus/model/secret.py`) before they enter the replicated state.
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 from msgspec import Struct

@@ -4,8 +4,6 @@ A clone is a copy of a stack in its own namespace, isolated so that it cannot ac
 a backup by restoring it into a temporary clone.
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 from msgspec import Struct

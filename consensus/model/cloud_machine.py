@@ -1,7 +1,5 @@
 """Machines that the cluster creates at cloud providers."""
 
-from __future__ import annotations
-
 import enum
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """Cloud provider accounts, in which the cluster creates machines."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Annotated, Literal

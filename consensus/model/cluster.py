@@ -1,7 +1,5 @@
 """The cluster's identity, certificate authority (CA) and keys, generated when the cluster is created."""
 
-from __future__ import annotations
-
 from msgspec import Struct, field
 
 from consensus.model.backup_policy import PolicySettings

@@ -1,7 +1,5 @@
 """Images in the cluster's built-in registry. Each is stored on two nodes, and other nodes pull from those."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec import Struct, field

@@ -1,7 +1,5 @@
 """Settings for reporting pipeline run results to a git server as commit statuses."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Annotated, Literal
 from urllib.parse import SplitResult, quote, urlsplit

@@ -3,8 +3,6 @@
 Each alert covers one component on one node, as in ``part-failed.node-3.proxy``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from consensus.model.alert import Alert, AlertKind

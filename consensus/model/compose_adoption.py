@@ -4,8 +4,6 @@ The deploy is queued while the project's node copies the data and stops the cont
 the node acts on it, so that after a crash the record says whether the project or the stack may run.
 """
 
-from __future__ import annotations
-
 import enum
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """Config files: text or bytes that containers read as files or variables. They are stored unencrypted."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from consensus.model.ownership import AuthorRights

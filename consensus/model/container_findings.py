@@ -3,8 +3,6 @@
 Code makes its decisions from findings. A task's status message is only for people.
 """
 
-from __future__ import annotations
-
 import enum
 
 from msgspec import Struct

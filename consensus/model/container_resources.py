@@ -1,7 +1,5 @@
 """A container's CPU and memory requests and limits."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Annotated, TypeVar
 

@@ -3,8 +3,6 @@
 Where compose files have the same setting, the name and meaning are the same.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from typing import Annotated, Literal
 

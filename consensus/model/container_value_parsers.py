@@ -3,8 +3,6 @@
 The syntax is Docker's. On invalid input, the functions raise a ValueError that describes the expected form.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Literal

@@ -1,7 +1,5 @@
 """Recognises variables that probably hold credentials, by their names and values."""
 
-from __future__ import annotations
-
 import re
 
 CREDENTIAL = re.compile(

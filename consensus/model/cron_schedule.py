@@ -5,8 +5,6 @@ does. This module adds the Kubernetes CronJob syntax that cronsim lacks: ``?``, 
 and ``sat-sun``.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterator

@@ -6,8 +6,6 @@ old container while its transfer is `pending` or `copied`. A rollback can theref
 its files.
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 from msgspec import Struct

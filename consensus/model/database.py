@@ -9,8 +9,6 @@ WAL is archived. Terms:
         contain all earlier commits. Only such a mirror is promoted automatically.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Literal
 

@@ -4,8 +4,6 @@ An address has no credentials and no options, so that it stays the same when a p
 such as Redis, have no schema, and are left out.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping
 

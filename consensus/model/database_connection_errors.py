@@ -4,8 +4,6 @@ Two problems are recognised: the database URL variable is missing, or the app re
 none.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """The connection details (address, account and URL) of add-on databases, which Hivemind adds to a stack."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Literal
 

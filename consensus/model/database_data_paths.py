@@ -3,8 +3,6 @@
 The images are recognised by their `VOLUME` paths.
 """
 
-from __future__ import annotations
-
 import posixpath
 
 from consensus.model.app_spec import AppSpec

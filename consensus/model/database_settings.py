@@ -1,7 +1,5 @@
 """The cluster settings `databases.*`: the images of the add-on databases that users can add to stacks."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta, Struct

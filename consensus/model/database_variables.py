@@ -1,7 +1,5 @@
 """The variables that a stack's add-on databases define, and the expansion of ``${NAME}`` references to them."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """Dependencies between apps, which decide the order in which they start."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Literal
 

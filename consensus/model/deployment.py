@@ -1,7 +1,5 @@
 """Deployments change an app from one revision to another. Each step is replicated, so any leader can continue it."""
 
-from __future__ import annotations
-
 import enum
 from typing import Annotated
 

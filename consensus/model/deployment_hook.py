@@ -1,7 +1,5 @@
 """Hooks: commands that a deployment runs once, before or after its changes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Annotated
 

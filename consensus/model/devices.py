@@ -6,8 +6,6 @@ A replica reserves its units exclusively. A request for ``all`` reserves nothing
 replicas.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping, Sequence, Set
 from typing import Annotated, Final, Literal

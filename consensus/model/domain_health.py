@@ -1,7 +1,5 @@
 """The health of domains as observed by the nodes: which nodes serve them, and which routes fail or are slow."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 

@@ -1,7 +1,5 @@
 """The error or maintenance page that visitors of a domain see instead of its app."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 MAX_PAGE_BYTES = 48 << 10

@@ -1,7 +1,5 @@
 """Settings of domains and their certificates: `domains.*`."""
 
-from __future__ import annotations
-
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 from typing import Annotated
 

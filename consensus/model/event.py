@@ -3,8 +3,6 @@
 All nodes emit the same events, because they derive them from the same Raft log entries.
 """
 
-from __future__ import annotations
-
 import enum
 from typing import Any
 

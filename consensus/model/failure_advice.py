@@ -1,7 +1,5 @@
 """Suggests how to fix a failing container, based on its failure reason. The API and the CLI share this advice."""
 
-from __future__ import annotations
-
 ADVICE = "`hivemind "
 """A failure reason that contains this text already suggests a command, and needs no further advice."""
 HOST_ADVICE = "if the app restricts its allowed hosts, "

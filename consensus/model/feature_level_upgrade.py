@@ -1,7 +1,5 @@
 """Records the log index at which the cluster reached each feature level."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 

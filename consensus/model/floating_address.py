@@ -1,7 +1,5 @@
 """Floating addresses: IP addresses that one node holds at a time, and that move to another node if it fails."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Forward authentication: a server such as Authelia, Authentik or oauth2-proxy authorizes each request."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Annotated, Literal

@@ -1,7 +1,5 @@
 """Health checks: how a node determines whether a replica is healthy."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Annotated, Literal

@@ -3,8 +3,6 @@
 The criteria follow Kubernetes' "baseline" Pod Security Standard: https://kubernetes.io/docs/concepts/security/
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Any
 

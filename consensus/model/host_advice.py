@@ -1,7 +1,5 @@
 """Advice for an HTTP check that an app may have rejected because of its `Host` header."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Sequence
 

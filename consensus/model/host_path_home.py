@@ -1,7 +1,5 @@
 """The home of a host path: the node that has the files which containers have written to it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from pathlib import PurePosixPath
 from typing import Literal

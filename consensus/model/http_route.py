@@ -1,7 +1,5 @@
 """HTTP routes: the domains and paths at which clients reach an app, on ports 80 and 443 of every node."""
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from collections.abc import Iterator, Mapping, Sequence, Set

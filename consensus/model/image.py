@@ -3,8 +3,6 @@
 Source: the reference grammar of the distribution project, ``[HOST[:PORT]/]PATH[:TAG][@DIGEST]``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Annotated, Any, Protocol, TypeVar
 

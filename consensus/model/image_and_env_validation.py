@@ -1,7 +1,5 @@
 """Validation of image names and environment variables in container specs. Errors are (field, message)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 

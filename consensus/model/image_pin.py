@@ -1,7 +1,5 @@
 """Lists the images used by app specs, job specs and update strategies, and pins them to digests."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import TypeVar
 

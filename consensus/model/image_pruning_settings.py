@@ -1,7 +1,5 @@
 """The `images.*` cluster settings, which control the pruning of unused images on nodes."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta, Struct

@@ -1,7 +1,5 @@
 """Results of vulnerability scans of container images."""
 
-from __future__ import annotations
-
 import enum
 import zlib
 from collections.abc import Iterable, Sequence

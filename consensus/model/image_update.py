@@ -1,7 +1,5 @@
 """Automatic image updates: an app's tags are polled, and a new digest is reported or rolled out."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Literal
 

@@ -1,7 +1,5 @@
 """Job definitions. A job runs tasks to completion, either once or on a cron schedule."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Annotated, Literal
 

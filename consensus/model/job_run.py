@@ -5,8 +5,6 @@ Jobs and deployment hooks create runs. A run's `owner` names the job or hook. Th
 deleted.
 """
 
-from __future__ import annotations
-
 import enum
 
 from msgspec import Struct

@@ -3,8 +3,6 @@
 The cluster's main join token is in `consensus.model.cluster`.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 RETRY_S = 300.0

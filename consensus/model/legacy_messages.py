@@ -6,8 +6,6 @@ including their flaws: for example, a message lists only the first eight closed 
 never change.
 """
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 

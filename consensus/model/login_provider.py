@@ -1,7 +1,5 @@
 """Single sign-on: OpenID Connect providers, and the users who log in through them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator
 from typing import Annotated

@@ -9,8 +9,6 @@ Versions are digests, so that they mean the same in a clone and in another clust
 old code never makes that code count as the newest.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from msgspec import Struct

@@ -5,8 +5,6 @@ Version 0.7.0 replaced every occurrence of a secret variable's value with a refe
 once the variable changes. This module does no I/O.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from itertools import pairwise

@@ -4,8 +4,6 @@ A row that records when something happened has a timestamp, for people, and a lo
 feature level 9 have the index 0, and are ordered by their timestamps.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from msgspec import Struct

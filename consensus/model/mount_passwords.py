@@ -1,7 +1,5 @@
 """Redacts passwords in the mount options of network volumes. See mount.cifs(8) and mount.ceph(8)."""
 
-from __future__ import annotations
-
 import re
 
 from consensus.model.image_and_env_validation import HIDDEN

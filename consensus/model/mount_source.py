@@ -4,8 +4,6 @@ A source is spelled as in a compose file, relative to the project's folder and n
 ``../shared``, an absolute path, or the key of a named volume. Its *home* is a volume and a path within it.
 """
 
-from __future__ import annotations
-
 import posixpath
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Container mount specs: volumes, host paths, scratch directories, secrets and configs."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Annotated, Literal, Protocol
 

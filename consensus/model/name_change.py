@@ -1,7 +1,5 @@
 """Records of recently deleted names, which stop a repeated request from deleting a namesake in another namespace."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 PROTECTION_S = 24 * 3600.0

@@ -1,7 +1,5 @@
 """Records of when namespaces got their names on shared networks, so that a newcomer cannot take a name."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 

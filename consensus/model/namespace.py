@@ -7,8 +7,6 @@ that belong to them. A namespace exists while it contains an object. Names are u
 namespace prefix.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Annotated
 

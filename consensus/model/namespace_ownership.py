@@ -4,8 +4,6 @@ The names of tenants and namespaces can be reused, but data outlives its owner. 
 begins an *ownership* with a unique ID, and data that can outlive its owner is identified by that ID.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from consensus.model.tenant import HistoryStart

@@ -5,8 +5,6 @@ from outside a container, and connections to published ports, are not restricted
 `Isolation`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Annotated
 

@@ -7,8 +7,6 @@ A policy with a namespace applies to the containers in that namespace, and its s
 policy without a namespace, selectors match containers in all namespaces.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Annotated, Literal
 

@@ -1,7 +1,5 @@
 """The replicated records of cluster nodes, both current members and removed ones."""
 
-from __future__ import annotations
-
 import enum
 import re
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Node pools: autoscaled groups of identical cloud machines."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Annotated
 

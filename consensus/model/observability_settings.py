@@ -1,7 +1,5 @@
 """Cluster settings for exporting metrics, traces and logs: `metrics.*`, `tracing.*` and `logging.*`."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal, get_args
 
 from msgspec import Meta, Struct

@@ -4,8 +4,6 @@
 `Operation` records a running operation that has no stored record of its own.
 """
 
-from __future__ import annotations
-
 import enum
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """The overlay network's address ranges and settings, and the status that each node reports for it."""
 
-from __future__ import annotations
-
 import enum
 import ipaddress
 from collections.abc import Iterable, Iterator

@@ -3,8 +3,6 @@
 These objects act without an API request, so the cluster records the user on whose behalf they act.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Literal
 

@@ -4,8 +4,6 @@ Follows moby/patternmatcher, which Docker and BuildKit use. The last pattern tha
 directories determines the result.
 """
 
-from __future__ import annotations
-
 import posixpath
 import re
 from collections.abc import Iterable, Sequence

@@ -3,8 +3,6 @@
 Each execution of a pipeline is a run (pipeline_run.py).
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Annotated

@@ -1,7 +1,5 @@
 """Pipeline cache settings: directories that persist between runs."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Annotated
 

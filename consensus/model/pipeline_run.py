@@ -1,7 +1,5 @@
 """The stored state and results of CI/CD pipeline runs."""
 
-from __future__ import annotations
-
 import enum
 import re
 from typing import Literal

@@ -3,8 +3,6 @@
 Such a pipeline has the same name and namespace as its stack.
 """
 
-from __future__ import annotations
-
 import posixpath
 import re
 from collections.abc import Iterator

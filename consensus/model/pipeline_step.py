@@ -1,7 +1,5 @@
 """Pipeline steps: the commands that a pipeline runs in containers."""
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Iterator, Sequence
 from typing import Annotated

@@ -1,7 +1,5 @@
 """Pipeline triggers: the pushes, tags and schedules that start a run automatically."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """Parses the settings on a PostgreSQL server's command line, and interprets their values."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 

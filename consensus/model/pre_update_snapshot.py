@@ -5,8 +5,6 @@ volume, or immediately if a `pre` hook is waiting for it. The snapshot is then a
 take, except that newer automatic snapshots replace it.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 

@@ -3,8 +3,6 @@
 Each preview is deployed from the pull request's files into its own namespace and tenant.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Iterator

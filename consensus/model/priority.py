@@ -3,8 +3,6 @@
 Tasks without a class use `DEFAULT`.
 """
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta, Struct

@@ -4,8 +4,6 @@ The process engine runs tasks as plain processes that share the machine's root f
 support all settings.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from operator import attrgetter
 

@@ -1,7 +1,5 @@
 """Published ports, which every node opens for clients outside the cluster."""
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterable
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """Per-client rate limits for HTTP routes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """Recovery points (stack backups): their manifests, selection by id or time, and retention."""
 
-from __future__ import annotations
-
 import hashlib
 import math
 import re

@@ -1,7 +1,5 @@
 """Rewrites validation errors so that they describe the expected format instead of quoting a regex."""
 
-from __future__ import annotations
-
 import re
 
 from consensus.model.health_check import PORT_NAME_PATTERN

@@ -1,7 +1,5 @@
 """Replica moves, in which a working replica is replaced by a new one on a better-suited node."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 

@@ -1,7 +1,5 @@
 """Metadata about the API request behind a Raft command: user, preconditions and idempotency key."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import TypeVar
 

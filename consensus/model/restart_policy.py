@@ -1,7 +1,5 @@
 """Restart policies: whether and when a replica that has exited or is unhealthy is restarted."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Annotated, Literal
 

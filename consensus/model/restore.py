@@ -8,8 +8,6 @@ A restore with `has_only_data` replaces the listed volumes and host paths, and n
 restore, in which each volume has its own source.
 """
 
-from __future__ import annotations
-
 import enum
 from typing import Literal
 

@@ -3,8 +3,6 @@
 The cluster stores at most one run: the current or the most recent one.
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """Settings for the HTTP headers that the proxy sets on a route: fixed headers and CORS headers."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Annotated

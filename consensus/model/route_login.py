@@ -1,7 +1,5 @@
 """Authentication settings for HTTP routes: the cluster's built-in login, or an external auth server."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Annotated

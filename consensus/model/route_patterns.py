@@ -3,8 +3,6 @@
 Only the syntax that means the same in Go, PCRE and Python is accepted.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Annotated

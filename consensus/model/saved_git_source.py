@@ -4,8 +4,6 @@ A restore does not create the pipeline itself. It would act on behalf of its for
 replace the restored code with the newest commit.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 from msgspec.structs import replace
 

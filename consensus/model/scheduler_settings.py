@@ -1,7 +1,5 @@
 """The `scheduler.*` cluster settings, which control how tasks are placed on nodes."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from msgspec import Meta, Struct

@@ -1,7 +1,5 @@
 """Two-factor authentication: time-based one-time passwords (TOTP), and recovery codes for a lost device."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta, Struct

@@ -6,8 +6,6 @@ which is stored on each member's disk and never in the replicated state. `hivemi
 the encryption and decryption.
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 from msgspec import Struct

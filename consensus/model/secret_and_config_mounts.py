@@ -1,7 +1,5 @@
 """Listing and validation of the secrets and config files that a container mounts."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from itertools import pairwise
 from posixpath import normpath

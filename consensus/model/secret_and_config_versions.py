@@ -1,7 +1,5 @@
 """Types shared by secrets and config files: metadata, and numbered immutable versions."""
 
-from __future__ import annotations
-
 import base64
 from typing import Literal
 

@@ -4,8 +4,6 @@ A reference such as ``$(HIVEMIND_SECRET_PASSWORD)`` names a variable that the co
 expands references only when it starts or probes the container.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping
 

@@ -1,7 +1,5 @@
 """Security policies, which restrict images by their vulnerabilities and their registry."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Annotated, Literal

@@ -3,8 +3,6 @@
 A service's endpoints are the replicas that are able to serve, plus the external addresses in `endpoints`.
 """
 
-from __future__ import annotations
-
 import enum
 import ipaddress
 import zlib

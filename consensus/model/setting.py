@@ -4,8 +4,6 @@ Each section is a Struct in SECTIONS. Its fields are scalars with defaults, and 
 Validation, API and command line are derived from these types.
 """
 
-from __future__ import annotations
-
 import re
 import types
 from collections.abc import Mapping

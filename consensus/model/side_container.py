@@ -1,7 +1,5 @@
 """Specs of a replica's additional containers: sidecars and init containers."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from typing import Annotated
 

@@ -8,8 +8,6 @@ unit means bytes.
 Durations: ``250ms``, ``30s``, ``5m``, ``1h``, or combined as in Go (``1m30s``). A number without a unit means seconds.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Container, Iterable, Iterator
 from typing import Any

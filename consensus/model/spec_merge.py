@@ -5,8 +5,6 @@ list item, is treated as a single value. Two changes therefore conflict only if 
 never mixes parts of two health checks or two routes.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from operator import attrgetter

@@ -4,8 +4,6 @@ A patch is a list of values with their paths. As in `spec_merge`, a path address
 keyed list, or a field of a sidecar. Patches and merges therefore have the same granularity.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from functools import cache
 from typing import Any, TypeVar

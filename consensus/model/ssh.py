@@ -3,8 +3,6 @@
 Sources: git-clone(1), "Git URLs"; sshd(8), "SSH_KNOWN_HOSTS FILE FORMAT"; RFC 4253, 6.6.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import re

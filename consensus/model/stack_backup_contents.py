@@ -5,8 +5,6 @@ Secret values are in plaintext here: the backup repository encrypts them, and th
 `SealedContents`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Literal
 

@@ -1,7 +1,5 @@
 """Build settings for a stack without a compose file. Each overrides a value that is otherwise auto-detected."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Iterator

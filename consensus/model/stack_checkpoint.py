@@ -1,7 +1,5 @@
 """Rollback checkpoints: the objects that a stack's last deploy replaced, kept so that it can be undone."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from msgspec import Struct, field

@@ -1,7 +1,5 @@
 """The state of stack deploys. Every step is replicated, so any leader can finish or roll back a deploy."""
 
-from __future__ import annotations
-
 import enum
 from typing import Annotated, Literal
 

@@ -4,8 +4,6 @@ Every deploy computes ``render(source, settings)``. Both the source and the resu
 inferred from the running specs. A service's manual changes are its differences from the stored result.
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 from msgspec import Struct, field

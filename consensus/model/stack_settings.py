@@ -5,8 +5,6 @@ applied with no more than their author's permissions. A deploy records the versi
 `ReplacedObjects.settings_version`.
 """
 
-from __future__ import annotations
-
 from typing import TypeVar
 
 import msgspec

@@ -3,8 +3,6 @@
 Restarts, rollbacks, backups and restores read this row instead of inferring the state from other objects.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct, field
 
 from consensus.model.anonymous_volume import SlotVolumes

@@ -4,8 +4,6 @@ The API calls tasks containers. As in SwarmKit (design/task_model.md), each fiel
 `node_id`, `desired_state` and `placement_message`, and the node's agent writes `status`.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Mapping
 

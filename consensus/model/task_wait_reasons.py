@@ -4,8 +4,6 @@ Code branches on these types, and `format_wait_reason` formats them for users. T
 on. Older versions stored only the text, from which legacy_messages.py recovers the type.
 """
 
-from __future__ import annotations
-
 from typing import assert_never
 
 from msgspec import Struct

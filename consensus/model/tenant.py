@@ -7,8 +7,6 @@ network_only  the tenant's containers accept no connections from other tenants' 
 hard          the tenant has dedicated nodes, and its containers cannot mount host paths
 """
 
-from __future__ import annotations
-
 import operator
 from collections.abc import Callable, Iterator, Mapping
 from typing import Annotated, Any, Literal

@@ -3,8 +3,6 @@
 The CLI imports this module at startup, so it must not import other modules.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 _DEFAULTS = ("", "rw", "noexec", "nosuid", "nodev", "mode=1777", "mode=01777")

@@ -1,7 +1,5 @@
 """The `tls.*` cluster settings: the private CAs that nodes trust when they connect to external servers."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta, Struct

@@ -6,8 +6,6 @@ All strategies have `min_healthy` (how long a replica must serve before it count
 deployment may make no progress before it fails), `max_failure_ratio`, `on_failure` and `hooks`.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterator

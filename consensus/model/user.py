@@ -1,7 +1,5 @@
 """Users, API keys and revoked tokens. Only hashes of secrets are stored."""
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Iterator, Mapping
 

@@ -1,7 +1,5 @@
 """Finds the environment variables and the schema that a program's last log lines complain about."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Container, Sequence
 

@@ -8,8 +8,6 @@ ephemeral   the container's memory; the data is lost when the container ends
 folder      read-only files that the cluster stores as an image, and that each node unpacks for its containers
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Literal
 

@@ -13,8 +13,6 @@ mistaken for a new one. Before feature level 4, the name was derived only from c
 keep their names.
 """
 
-from __future__ import annotations
-
 import hashlib
 from typing import Literal
 

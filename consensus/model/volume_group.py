@@ -10,8 +10,6 @@ handover  a planned move to another writer, which loses no data
 failover  the promotion of a mirror after the writer is lost
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Annotated, Literal
 

@@ -1,7 +1,5 @@
 """The `volumes.*` cluster settings for local volumes."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta, Struct

@@ -1,7 +1,5 @@
 """The spec fields that apps and jobs have in common: their containers and placement constraints."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Iterable, Iterator
 from functools import cached_property
 from itertools import chain

@@ -1,7 +1,5 @@
 """Reconciles stored alerts with observed problems, by computing the commands that raise and resolve alerts."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Iterator, Mapping
 
 from msgspec import Struct

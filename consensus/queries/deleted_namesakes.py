@@ -1,7 +1,5 @@
 """Finds the recently deleted row that an unqualified name may have been meant for."""
 
-from __future__ import annotations
-
 from consensus.authorization.namespace_scope import NamespaceScope
 from consensus.model.name_change import PROTECTION_S, NameChange, make_name_change_id
 from consensus.store import secondary_indexes

@@ -3,8 +3,6 @@
 Either the clock was ahead when they were written, or it is behind now.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from typing import Any

@@ -4,8 +4,6 @@ Nodes, users and settings belong to no namespace, so a permission that is limite
 them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

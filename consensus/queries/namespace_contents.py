@@ -3,8 +3,6 @@
 The tables are those whose declaration has a `lifetime`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from consensus.queries.namespace_ownership import name_resource

@@ -5,8 +5,6 @@ point belongs to the tenant that it names, unless it is older than that tenant. 
 history had started when it was written.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator
 from typing import Any

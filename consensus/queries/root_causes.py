@@ -5,8 +5,6 @@ is derived from these rows when they are read, so it is also known for deploys o
 pure.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from typing import Literal

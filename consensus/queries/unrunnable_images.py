@@ -1,7 +1,5 @@
 """Finds images that no node's engine can run, so that a deploy does not wait for them."""
 
-from __future__ import annotations
-
 from consensus.model.node import NodeStatus
 from consensus.model.process_engine_support import PROCESS, explain_unsupported_image
 from consensus.model.workload import WorkloadSpec

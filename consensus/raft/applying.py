@@ -5,8 +5,6 @@ replicated method that raises forever, which stalls the cluster. PySyncObj also 
 raises, and it applies all committed entries without yielding.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from typing import Any
 

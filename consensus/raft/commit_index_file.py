@@ -6,8 +6,6 @@ applied until there is a leader. Because it includes the term, it is honoured on
 entry, and therefore all earlier committed entries (Raft paper, section 5.3).
 """
 
-from __future__ import annotations
-
 import contextvars
 import os
 import struct

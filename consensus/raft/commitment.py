@@ -6,8 +6,6 @@ counts the leader's copy as soon as it is in memory, and keeps leading for 30 s 
 Commit rule: Raft paper, section 5.4.2. Check-quorum: Ongaro's dissertation, section 6.2.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from consensus.raft.pysyncobj_adapter import SyncObjBase

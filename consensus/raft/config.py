@@ -1,7 +1,5 @@
 """Raft settings, and the reasons for their defaults."""
 
-from __future__ import annotations
-
 import msgspec
 
 from .journal_segments import SEGMENT_BYTES

@@ -4,8 +4,6 @@ Each mixin implements one part of Raft, in a module of that name. A tick is one 
 replication and applying.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Any
 

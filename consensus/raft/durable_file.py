@@ -5,8 +5,6 @@ file, then fsync, rename, and fsync of the directory (as in Pillai et al., "All 
 OSDI 2014).
 """
 
-from __future__ import annotations
-
 import os
 import struct
 import time

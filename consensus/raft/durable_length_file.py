@@ -6,8 +6,6 @@ the last batch of entries is detected, unless a power failure lost the mark. A m
 The `votes` file detects a missing last segment too.
 """
 
-from __future__ import annotations
-
 import os
 import struct
 import zlib

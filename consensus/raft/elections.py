@@ -9,8 +9,6 @@ proportion to that sync, because the other voters need about as long. Timeouts a
 without a leader. So elections are quick on fast disks, and still complete on slow ones.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Any
 

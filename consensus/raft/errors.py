@@ -22,8 +22,6 @@
         └── StorageMisused           wrong or used data directory, or one in use
 """
 
-from __future__ import annotations
-
 import shlex
 from typing import TYPE_CHECKING
 

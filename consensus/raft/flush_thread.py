@@ -5,8 +5,6 @@ reach the thread through a queue. The result comes back through another queue if
 it, and otherwise through a callback.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from contextlib import suppress

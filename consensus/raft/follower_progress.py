@@ -1,7 +1,5 @@
 """The Raft leader's replication progress for one follower."""
 
-from __future__ import annotations
-
 from .snapshot_store import OutgoingSnapshot
 
 

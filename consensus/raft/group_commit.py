@@ -6,8 +6,6 @@ queued during the previous one. If the write is small and the disk has been fast
 a millisecond, because sleeping and waking up would take longer.
 """
 
-from __future__ import annotations
-
 import errno
 import time
 from collections.abc import Callable

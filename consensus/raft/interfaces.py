@@ -1,7 +1,5 @@
 """Interfaces that users of the Raft package implement: network links and the state machine."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Iterable
 from typing import Any, Protocol
 

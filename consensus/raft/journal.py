@@ -5,8 +5,6 @@ writes and syncs it in a worker thread. So one fdatasync covers all changes made
 writes the term and the vote, before the entries.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import overload
 

@@ -7,8 +7,6 @@ in the log after a crash.
 Use `create_segmented_log` and `open_segmented_log`. All methods block, and only one thread may call them at a time.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Callable, Sequence

@@ -4,8 +4,6 @@ See Ongaro's dissertation, section 3.10. Stock PySyncObj refuses the transfer un
 that very moment, and keeps accepting new commands meanwhile.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from consensus.raft.pysyncobj_adapter import SyncObjBase

@@ -9,8 +9,6 @@ Only a node that has itself connected to a member becomes a learner. The members
 substitute: after a restore, they may be running in another cluster.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections.abc import Iterable

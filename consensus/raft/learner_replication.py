@@ -7,8 +7,6 @@ Stock PySyncObj sends each entry to every learner in the step that appends it, s
 all learners after each response. With 300 learners, that cost the leader 28 ms per write.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from typing import Any

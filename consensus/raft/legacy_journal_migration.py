@@ -4,8 +4,6 @@ File `journal`: `magic (8) | generation (8) | crc32 (4)`, then records (log_reco
 `generation (8) | durable length (8) | crc32 (4)`.
 """
 
-from __future__ import annotations
-
 import struct
 import zlib
 from pathlib import Path

@@ -7,8 +7,6 @@ Stock PySyncObj drops the whole journal at the next start if the snapshot is new
 so loses acknowledged entries. It starts empty if the snapshot cannot be read, and it blocks or forks to write one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path

@@ -8,8 +8,6 @@ bare heartbeats advance the commit index over entries that were never compared w
 acknowledged writes on all nodes after a SIGSTOP of the leader.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from consensus.raft.log_record import Entry

@@ -7,8 +7,6 @@ all bytes before its `synced` offset were once intact, so a bad record there is 
 offset is the torn end of a write that was never acknowledged.
 """
 
-from __future__ import annotations
-
 import struct
 import zlib
 from collections.abc import Iterator

@@ -7,8 +7,6 @@ Stock PySyncObj has no flow control, and resends everything after each stale res
 8,000 entries behind for over 20 s. Its responses carry no term, and a success can move the next index back.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Any
 

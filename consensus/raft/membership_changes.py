@@ -5,8 +5,6 @@ changes are made and undone on a set kept outside the log, a removed node never 
 cannot remove itself.
 """
 
-from __future__ import annotations
-
 from typing import Any, Literal
 
 from consensus.raft.log_record import Entry

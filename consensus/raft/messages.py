@@ -5,8 +5,6 @@ particular PySyncObj's own `apply_command`: peers are authenticated, but may run
 `core.Core` dispatches each type to its handler.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 FIELDS: dict[str, dict[str, type]] = {

@@ -1,7 +1,5 @@
 """Metrics of one Raft node."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """The public API of the Raft package: `RaftNode` runs one Raft node on trio."""
 
-from __future__ import annotations
-
 import random
 import time
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Read-only status of a Raft node: leadership, indexes, connectivity and metrics."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 import msgspec

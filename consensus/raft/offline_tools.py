@@ -3,8 +3,6 @@
 All functions block. They take the data directory's lock, so that no daemon uses the files at the same time.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager

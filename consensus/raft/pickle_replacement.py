@@ -4,8 +4,6 @@ PySyncObj unpickles data from peers, which lets anyone who can connect execute c
 package uses serialises nothing, so this is a safeguard: any other code path gets plain msgpack types or an error.
 """
 
-from __future__ import annotations
-
 from typing import Any, BinaryIO
 
 import msgpack  # type: ignore[import-untyped]

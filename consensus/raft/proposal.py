@@ -3,8 +3,6 @@
 The exception type tells the caller whether the entry may still be applied.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import trio

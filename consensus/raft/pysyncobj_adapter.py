@@ -8,8 +8,6 @@ The library's own tick never runs. Its version is pinned, and `tests/consensus/r
 one of the private names changes.
 """
 
-from __future__ import annotations
-
 import random
 from abc import ABC, abstractmethod
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Types shared with the PySyncObj Raft library: node ids, messages, callbacks and Raft roles."""
 
-from __future__ import annotations
-
 import _socket
 import socket
 from collections.abc import Callable

@@ -8,8 +8,6 @@ Without relays, a node that is cut off only from the leader gets no entries. Wor
 majority may have too short a log to be elected (Ng et al., "Omni-Paxos", EuroSys 2023, section 2).
 """
 
-from __future__ import annotations
-
 from collections.abc import Set
 
 RELAY_REQUEST_INTERVAL_S = 0.9

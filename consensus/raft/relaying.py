@@ -4,8 +4,6 @@ Stock PySyncObj needs a direct link between the leader and each follower. `relay
 Relayed messages may overtake direct ones, which Raft tolerates.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

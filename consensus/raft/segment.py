@@ -4,8 +4,6 @@ Header: `magic (8) | number (8) | first index (8) | restarts (8) | crc32 (4)`. S
 segment with the `restarts` flag supersedes all segments with lower numbers. Only the last segment is written to.
 """
 
-from __future__ import annotations
-
 import os
 import struct
 import zlib

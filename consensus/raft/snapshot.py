@@ -1,7 +1,5 @@
 """Raft snapshot files: a header and the encoded state, checksummed and replaced atomically."""
 
-from __future__ import annotations
-
 import itertools
 import struct
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Stores the Raft snapshot on disk, and transfers it from leader to follower in resumable chunks."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable, Iterable

@@ -1,7 +1,5 @@
 """Exports a Raft node's applied state to a file, and replaces diverged state with another node's."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 

@@ -10,8 +10,6 @@
 All functions block: call them in a worker thread.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from pathlib import Path

@@ -3,8 +3,6 @@
 A tick is one pass of the core over its pending messages, proposals, replication and committed entries.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 

@@ -5,8 +5,6 @@ but are not in its voter set. Guests are learners, or voters that are not in thi
 closed after a period of silence, unless `keep_guests` renews it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Protocol
 

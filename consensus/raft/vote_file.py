@@ -7,8 +7,6 @@ can then detect a lost segment even if the file that records the log's durable l
 that the log was replaced by an older copy.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

@@ -6,8 +6,6 @@ resulting set, so one entry is enough to correct a node (Ongaro's dissertation, 
 set in its log).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Literal

@@ -1,7 +1,5 @@
 """Synchronisation primitives that let tasks wait for Raft progress without polling."""
 
-from __future__ import annotations
-
 import heapq
 import itertools
 import math

@@ -1,7 +1,5 @@
 """Serves ACME HTTP-01 challenge responses for certificate orders from this node's replicated state."""
 
-from __future__ import annotations
-
 import re
 
 import trio

@@ -3,8 +3,6 @@
 No user is waiting for these commands, so failures are logged instead of raised.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import structlog

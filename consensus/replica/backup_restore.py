@@ -1,7 +1,5 @@
 """Disaster recovery: converts the cluster state in a backup into the initial state of a new cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from msgspec.structs import replace

@@ -4,8 +4,6 @@ It is identical on every node, so a client can resume reading on another node. E
 slow reader delays nobody. A reader that falls too far behind gets an `EventGap` in place of the discarded events.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Event ids, and the position at which a stream of cluster events resumes after one."""
 
-from __future__ import annotations
-
 from consensus.model.event import EventId, EventPosition
 from consensus.replica.state_machine import StateMachine
 

@@ -1,7 +1,5 @@
 """Describes a Raft entry that the state machine failed to apply, omitting values that may be secret."""
 
-from __future__ import annotations
-
 import traceback
 from pathlib import Path
 

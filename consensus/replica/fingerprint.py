@@ -9,8 +9,6 @@ entry's bytes, its outcome and the resulting sum, so a single difference stays v
 against the rows whenever a snapshot is written or read.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable
 from functools import cache

@@ -4,8 +4,6 @@ The operation is registered as a row in the replicated state (`consensus.model.o
 conflicting operation is ahead of it.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager

@@ -5,8 +5,6 @@ client retries. They are kept only in memory, and share their unchanged rows wit
 recreates them by replaying its log.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from consensus.apply.draft import Draft

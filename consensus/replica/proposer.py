@@ -4,8 +4,6 @@ A proposal returns once this node's own replica has applied the command, so a cl
 that it wrote to. All attempts carry the same command id, so retrying is safe.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any, Protocol
 

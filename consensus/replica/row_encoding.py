@@ -6,8 +6,6 @@ field would change the bytes of all rows of that struct, even those that omit it
 whenever at most 15 fields are written.
 """
 
-from __future__ import annotations
-
 from copy import copy
 from functools import cache
 from typing import Any

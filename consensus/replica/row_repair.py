@@ -3,8 +3,6 @@
 The result depends only on the state, so nodes that remove the row at the same log index end up with identical replicas.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 
 from msgspec.structs import replace

@@ -6,8 +6,6 @@ their keys, so equal states have equal encodings. The header holds the state's f
 against the rows when a snapshot is written and when it is read.
 """
 
-from __future__ import annotations
-
 import struct
 import zlib
 from collections.abc import Iterable, Iterator

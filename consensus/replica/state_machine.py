@@ -4,8 +4,6 @@ It is deterministic: the same entries produce the same state, outcomes and event
 exactly once: a retried command gets its original outcome again (Ongaro's thesis, §6.3).
 """
 
-from __future__ import annotations
-
 import traceback
 from collections.abc import Callable, Iterable, Iterator, Mapping, Set
 from functools import partial

@@ -5,8 +5,6 @@ skips intermediate states and blocks nothing. A reader that is interested in onl
 `wait_until`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import trio

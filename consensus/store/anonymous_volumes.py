@@ -6,8 +6,6 @@ volumes that its predecessor mounts, and its node later claims the ones that it 
 (apply/anonymous_volume.py).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Protocol
 

@@ -3,8 +3,6 @@
 While log entries are applied, `Draft` updates the indexes incrementally instead.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 from msgspec.structs import replace

@@ -7,8 +7,6 @@ cluster-wide. Names contain no slash, so keys are unambiguous.
 A `NamespaceOfKey` function returns the namespace of the row with a given key, or None if there is no such row.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 from consensus.model.namespace import DEFAULT, qualify_name, split, strip_namespace

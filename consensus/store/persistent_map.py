@@ -7,8 +7,6 @@ times its size is resharded, which takes as long as building it.
 Existing libraries either have no wheels for current Python versions, or iterate many times more slowly.
 """
 
-from __future__ import annotations
-
 from collections.abc import ItemsView, Iterable, Iterator, KeysView, Mapping, ValuesView
 from itertools import chain, compress, filterfalse, repeat
 from operator import is_not

@@ -4,8 +4,6 @@ Usage is computed from specs, not from running containers. So a rolling update, 
 does not change it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from consensus.cooperative_steps import Steps, run_steps_to_completion

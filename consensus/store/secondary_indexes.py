@@ -5,8 +5,6 @@ Each index is declared here with a function that maps a row to its search terms.
 name without its namespace.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
 from dataclasses import dataclass

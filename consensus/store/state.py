@@ -5,8 +5,6 @@ persistent_map.py). So a reader can keep a State for any time, and a worker thre
 entries are applied.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Hashable, Iterable, Iterator
 from typing import Annotated, Any, TypeVar
 

@@ -1,7 +1,5 @@
 """Defines `TableDeclaration`, the annotation that declares a field of the cluster `State` as a table."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Literal

@@ -3,8 +3,6 @@
 The registry is built from the `TableDeclaration` annotations on the fields of `State`.
 """
 
-from __future__ import annotations
-
 import typing
 from collections.abc import Iterator, Mapping
 from dataclasses import replace

@@ -4,8 +4,6 @@ The `RewindTimes` and `RewindWaits` commands are applied according to this class
 effect on all nodes, so a released classification may change only with a new feature level.
 """
 
-from __future__ import annotations
-
 import enum
 import typing
 from collections.abc import Callable, Iterator, Mapping

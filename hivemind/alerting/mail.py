@@ -1,7 +1,5 @@
 """Sends alert emails through an SMTP server."""
 
-from __future__ import annotations
-
 import base64
 import smtplib
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Formats alert notifications for each kind of receiver, such as Slack, email or Alertmanager."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from email.message import EmailMessage

@@ -1,7 +1,5 @@
 """Sends the cluster's alerts to their receivers while this node is the Raft leader."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """Gets a mail server's access token with the OAuth 2 client credentials grant (RFC 6749, section 4.4)."""
 
-from __future__ import annotations
-
 import re
 
 import httpx2

@@ -1,7 +1,5 @@
 """Computes which new and resolved alerts a receiver has not been notified of yet."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from msgspec import Struct

@@ -4,8 +4,6 @@ Without a leader, nothing can record that the alert was sent. So a daemon that r
 again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Protocol

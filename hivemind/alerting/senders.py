@@ -1,7 +1,5 @@
 """Delivers alert notifications to each kind of receiver: email, chat services, webhooks and Alertmanager."""
 
-from __future__ import annotations
-
 import re
 import smtplib
 import ssl

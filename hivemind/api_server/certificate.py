@@ -1,7 +1,5 @@
 """Issues and checks the TLS certificate of this node's API, which the cluster's CA signs."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import ipaddress

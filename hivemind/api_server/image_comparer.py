@@ -3,8 +3,6 @@
 Images are compared by their IDs, which are the digests of their configurations.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection
 from contextlib import AsyncExitStack, asynccontextmanager
 from weakref import WeakValueDictionary

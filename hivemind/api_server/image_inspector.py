@@ -1,7 +1,5 @@
 """Reads the volumes and ports that an image declares, from this node's engine or else from the registry."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 

@@ -3,8 +3,6 @@
 Images in the cluster's own registry take precedence. For other images, the container engine queries their registry.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 

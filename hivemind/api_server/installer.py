@@ -3,8 +3,6 @@
 Both are available without authentication, because Hivemind is open source and neither contains a cluster secret.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

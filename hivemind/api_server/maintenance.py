@@ -3,8 +3,6 @@
 A backup is a checksummed snapshot file (consensus/raft/snapshot.py) at one log index. Encrypted secrets stay encrypted.
 """
 
-from __future__ import annotations
-
 import errno
 import secrets
 from collections.abc import AsyncIterator

@@ -3,8 +3,6 @@
 Any node can compute them, because placement is a function of the replicated state.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 import trio

@@ -1,7 +1,5 @@
 """Runs this node's HTTP API server, with or without TLS."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterable, Callable
 
 import trio

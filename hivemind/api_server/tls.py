@@ -3,8 +3,6 @@
 The certificate is either issued by the cluster's CA, or read from user-supplied files that may be replaced at any time.
 """
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Callable
 from pathlib import Path

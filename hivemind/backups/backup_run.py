@@ -1,7 +1,5 @@
 """Runs one backup of a stack, which creates a recovery point, and then prunes expired points."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 

@@ -4,8 +4,6 @@ A backup is aborted when its leader steps down or crashes. It then counts as fai
 crash loop.
 """
 
-from __future__ import annotations
-
 import math
 
 import structlog

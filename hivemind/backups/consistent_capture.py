@@ -4,8 +4,6 @@ Ideally, all volumes are captured at one instant, which gives a crash-consistent
 captured first and files afterwards, so that no database row refers to a file that is missing from the backup.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 from functools import partial
 from types import MappingProxyType

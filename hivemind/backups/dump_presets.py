@@ -1,7 +1,5 @@
 """Detects whether a volume can be backed up as a database dump instead of as files."""
 
-from __future__ import annotations
-
 from api.formats.compose.extensions.databases import list_command_line_words
 from api.stacks.catalog.database_servers import DatabaseServerLayout, detect_database_server, is_at_or_below
 from consensus.model.app_spec import AppSpec

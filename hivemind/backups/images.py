@@ -1,7 +1,5 @@
 """Directs nodes to store a stack's registry images and local images in the backup repository."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from consensus.model.image import get_digest_from_reference

@@ -5,8 +5,6 @@ when it would have expired, or when a user accepts the loss. Lost WAL also leave
 The functions raise StoreError.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Sequence
 from itertools import groupby

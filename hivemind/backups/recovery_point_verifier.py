@@ -5,8 +5,6 @@ reads only some objects, and the next test continues where it stopped. Objects a
 so the tests eventually read all of them, even as the newest point changes.
 """
 
-from __future__ import annotations
-
 import hashlib
 from bisect import bisect_right
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping

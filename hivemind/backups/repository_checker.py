@@ -6,8 +6,6 @@ from the recorded result, a restore or its test has failed, a problem is unresol
 also compares the listings with the newest inventory.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Collection, Mapping
 

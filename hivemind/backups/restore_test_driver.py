@@ -4,8 +4,6 @@ A restore test verifies a backup by restoring it into an isolated clone of the s
 leader change is retried only a day later, because it may be what crashed the daemon.
 """
 
-from __future__ import annotations
-
 import math
 
 import trio

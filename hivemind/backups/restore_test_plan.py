@@ -1,7 +1,5 @@
 """Decides how much of a stack a restore test can run without affecting other workloads."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from msgspec import Struct

@@ -4,8 +4,6 @@ Backup objects that the clone does not need are verified afterwards by reading t
 download budget for a clone, the data is verified in the same way.
 """
 
-from __future__ import annotations
-
 import trio
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Selects the recovery points that pruning must keep in addition to those that the retention policy keeps."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
 

@@ -1,7 +1,5 @@
 """Finds the files that a generated PHP site has written outside its volumes, which no backup contains."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec import Struct

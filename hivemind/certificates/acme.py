@@ -4,8 +4,6 @@ The client keeps no state except nonces. Orders and accounts are identified by U
 them.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import hmac

@@ -1,7 +1,5 @@
 """Manages the cluster's accounts at ACME servers. Their private keys are encrypted in the replicated state."""
 
-from __future__ import annotations
-
 import math
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable

@@ -1,7 +1,5 @@
 """Drives one ACME order to completion, resuming from whatever status the order has."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 

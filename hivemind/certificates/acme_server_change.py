@@ -1,7 +1,5 @@
 """Detects certificates that were issued by a different ACME server than the one now configured."""
 
-from __future__ import annotations
-
 from urllib.parse import urlsplit
 
 from cryptography import x509

@@ -1,7 +1,5 @@
 """Plans the alerts about domains without a certificate, and about certificates that expire soon."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from consensus.commands import RaiseAlert, ResolveAlert

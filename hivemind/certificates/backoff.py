@@ -10,8 +10,6 @@ The limits are those of https://letsencrypt.org/docs/rate-limits/. Each allows a
 | new accounts of an address | 10 | 18 minutes |
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from consensus.model.certificate import Certificate

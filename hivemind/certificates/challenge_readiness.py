@@ -1,7 +1,5 @@
 """Waits until the nodes serve an ACME HTTP-01 challenge, since their proxies may still be starting."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 

@@ -3,8 +3,6 @@
 It is used when the API cannot serve them, because the API requires client certificates.
 """
 
-from __future__ import annotations
-
 import socket
 from functools import partial
 

@@ -5,8 +5,6 @@ the node and the cluster. Clients that pin the CA accept only certificates for `
 for an app.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import datetime, timedelta
 from ipaddress import ip_address

@@ -4,8 +4,6 @@ Each step of an ACME order is stored in the replicated state before the next ste
 same order. A domain has only one order at a time, and failures are retried with exponential backoff.
 """
 
-from __future__ import annotations
-
 import operator
 import random
 from collections.abc import Callable

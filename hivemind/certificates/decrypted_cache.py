@@ -3,8 +3,6 @@
 The decrypted private keys are kept only in memory.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from hashlib import sha256

@@ -3,8 +3,6 @@
 The webhook has the interface of lego's provider `httpreq`: POST to `/present` and `/cleanup` with `fqdn` and `value`.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """DNS lookups for ACME DNS-01 challenges: finds where the TXT record belongs, and awaits propagation."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Sequence
 from importlib import import_module

@@ -3,8 +3,6 @@
 The blocks may be in any order, and the file may contain other text too.
 """
 
-from __future__ import annotations
-
 import re
 import ssl
 from collections.abc import Sequence

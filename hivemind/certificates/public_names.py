@@ -1,7 +1,5 @@
 """Detects domain names and addresses for which no public CA issues certificates."""
 
-from __future__ import annotations
-
 from ipaddress import ip_address
 
 _RESERVED = frozenset(

@@ -1,7 +1,5 @@
 """Decides which TLS certificates the leader must obtain or renew, and when."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec import Struct

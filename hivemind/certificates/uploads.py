@@ -1,7 +1,5 @@
 """Validates the TLS certificates that users upload, and encrypts their private keys."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import trio

@@ -1,7 +1,5 @@
 """The registry of all CLI commands: their modules, aliases and help sections."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Callable, Iterator, Mapping
 from inspect import cleandoc

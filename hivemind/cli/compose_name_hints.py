@@ -3,8 +3,6 @@
 Hivemind uses no project prefix: these are ``data`` and ``web-1`` in the namespace ``shop``.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Prints the CLI's request and deploy errors, and maps them to exit codes."""
 
-from __future__ import annotations
-
 import errno
 import os
 import re

@@ -1,7 +1,5 @@
 """The ``hivemind help`` command, which shows the help of commands and the pages of the manual."""
 
-from __future__ import annotations
-
 import difflib
 import shutil
 import sys

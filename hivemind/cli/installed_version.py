@@ -1,7 +1,5 @@
 """Reads the installed version of Hivemind."""
 
-from __future__ import annotations
-
 import os
 import re
 import sys

@@ -1,7 +1,5 @@
 """Lazy loading of CLI commands, so that each run imports only the modules of the command that it executes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, ItemsView, Iterator, Mapping, ValuesView
 from importlib import import_module
 from typing import Any

@@ -1,7 +1,5 @@
 """The root ``hivemind`` command, and the CLI's entry point."""
 
-from __future__ import annotations
-
 import click
 
 from hivemind.cli.command_table import CommandTable, add_newer_command_hints_to_help

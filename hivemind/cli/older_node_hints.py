@@ -1,7 +1,5 @@
 """Explains the errors of a node that is older than this CLI, and so does not know part of a request."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 

@@ -3,8 +3,6 @@
 Translations of other tools' complete commands are in compat/.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Sequence

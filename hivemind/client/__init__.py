@@ -40,8 +40,6 @@ exec.py         runs a command in a container (trio only)
 errors.py       the client's exceptions; error_text.py: recognises the errors that have no code of their own
 """
 
-from __future__ import annotations
-
 import importlib
 from typing import TYPE_CHECKING, Any
 

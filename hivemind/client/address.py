@@ -1,7 +1,5 @@
 """Build the URLs of API requests from a path under ``/api`` and query parameters."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import TYPE_CHECKING

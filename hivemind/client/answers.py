@@ -1,7 +1,5 @@
 """Decode the API's HTTP responses into results or errors. Does no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 

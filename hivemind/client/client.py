@@ -1,7 +1,5 @@
 """The asynchronous client for Hivemind's API."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 from hivemind.client._async.methods import AsyncMethods

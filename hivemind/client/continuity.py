@@ -1,7 +1,5 @@
 """State shared by the API clients of one long CLI command, so that it survives a node outage. Does no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 
 from hivemind.client.errors import ApiError, ServerUnreachable, UntrustedServer, is_stale

@@ -1,7 +1,5 @@
 """Credentials of a client: a token (JWT or API key), or a username and password."""
 
-from __future__ import annotations
-
 from binascii import b2a_base64
 
 from msgspec import Struct

@@ -4,8 +4,6 @@ Most of these errors come from older nodes, which have no error code for a param
 Their wording can no longer change, so a pattern must keep matching it. The other errors only add a hint for people.
 """
 
-from __future__ import annotations
-
 import re
 
 from hivemind.client.errors import ApiError

@@ -7,8 +7,6 @@ ClientError
 └── ApiError            the API returned an error: status, code and message
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A standalone function that streams cluster events, for callers that need nothing else from the client."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Mapping
 
 from hivemind.client.client import Client

@@ -3,8 +3,6 @@
 The first byte of a binary message is the channel. Text messages are JSON. See api/containers/exec_socket.py.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress

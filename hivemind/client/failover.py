@@ -1,7 +1,5 @@
 """The client's retry policy: whether to retry a failed request, on which server, and when. Does no I/O."""
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Sequence
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """A minimal HTTP/1.1 client connection over a blocking socket."""
 
-from __future__ import annotations
-
 import os
 import socket
 import sys

@@ -4,8 +4,6 @@ This replaces h11, whose import takes a fifth of a short command's run time. h11
 the same errors as httpx does.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Callable, Iterator, Mapping

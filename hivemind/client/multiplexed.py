@@ -4,8 +4,6 @@ A frame consists of the channel (1 or 2), three zero bytes, the payload length i
 is followed, channel 4 carries a cursor, from which any node can resume the log.
 """
 
-from __future__ import annotations
-
 import json
 import struct
 from typing import Any

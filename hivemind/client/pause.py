@@ -1,7 +1,5 @@
 """The sleep functions that the async and the blocking client use between retries."""
 
-from __future__ import annotations
-
 from time import sleep as sync_sleep
 
 from anyio import sleep as async_sleep

@@ -5,8 +5,6 @@ enough. Instead of the host name, the client verifies the name `API_NAME`, which
 contain.
 """
 
-from __future__ import annotations
-
 import base64
 import re
 import socket

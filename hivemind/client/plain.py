@@ -3,8 +3,6 @@
 It avoids httpx and an event loop, which take longer to import than the requests take.
 """
 
-from __future__ import annotations
-
 import json
 import time
 import zlib

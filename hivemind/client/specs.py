@@ -1,7 +1,5 @@
 """The types that the client accepts as specs: mappings, or Structs such as `AppSpec` and `JobSpec`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Protocol
 

@@ -1,7 +1,5 @@
 """An incremental parser for Server-Sent Events (WHATWG HTML, 9.2.6)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

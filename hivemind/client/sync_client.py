@@ -1,7 +1,5 @@
 """The blocking API client, which has the same methods as the asynchronous client."""
 
-from __future__ import annotations
-
 from hivemind.client._sync.methods import SyncMethods
 
 

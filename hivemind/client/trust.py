@@ -1,7 +1,5 @@
 """Choose the certificate authorities that the API client trusts: a pinned cluster CA or the system's."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from typing import TYPE_CHECKING

@@ -3,8 +3,6 @@
 https://docs.aws.amazon.com/aws-cost-management/latest/APIReference/API_pricing_GetProducts.html
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import httpx2

@@ -3,8 +3,6 @@
 https://learn.microsoft.com/rest/api/compute/virtual-machines
 """
 
-from __future__ import annotations
-
 import base64
 import re
 from collections.abc import Awaitable, Callable, Mapping

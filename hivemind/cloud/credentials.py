@@ -3,8 +3,6 @@
 A role's credentials come from the machine's metadata server, which has the same address in all clouds.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Generic, TypeVar

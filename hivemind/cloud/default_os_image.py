@@ -4,8 +4,6 @@ No release is hard-coded, because providers retire images. DigitalOcean, for exa
 standard support ends.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 

@@ -3,8 +3,6 @@
 https://docs.digitalocean.com/reference/api/
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 import time

@@ -3,8 +3,6 @@
 Each provider implements it in its own module.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Protocol

@@ -3,8 +3,6 @@
 A driver is rebuilt when the provider's settings or its secret change.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack

@@ -3,8 +3,6 @@
 Only this module imports the providers' drivers, so a daemon without a cloud provider does not load them.
 """
 
-from __future__ import annotations
-
 import json
 import random
 from collections.abc import Awaitable, Callable, Mapping

@@ -1,7 +1,5 @@
 """Dry-run checks for creating a cloud machine, for providers whose own dry run is missing or incomplete."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 

@@ -1,7 +1,5 @@
 """Wrap cloud drivers so that malformed or slow provider responses raise CloudAway (provider unavailable)."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable
 from typing import TypeVar
 

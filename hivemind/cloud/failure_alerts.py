@@ -4,8 +4,6 @@ Also explains the likely cause of a failed join. Failed machines in a node pool 
 instead.
 """
 
-from __future__ import annotations
-
 import ipaddress
 
 from api.interfaces.cloud_types import Instance

@@ -3,8 +3,6 @@
 Using a single node makes it possible to stay within the providers' rate limits.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any, Literal, TypeVar, cast
 from uuid import uuid4

@@ -3,8 +3,6 @@
 https://cloud.google.com/compute/docs/reference/rest/v1
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any

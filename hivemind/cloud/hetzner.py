@@ -3,8 +3,6 @@
 https://docs.hetzner.cloud/reference/cloud
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Send requests to a cloud provider's HTTP API, retrying where that is safe and respecting rate limits."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any

@@ -8,8 +8,6 @@ deleting  drain its node, let the node leave, delete the machine, and wait until
 failed    remove the record after a day
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Awaitable, Callable
 from functools import partial

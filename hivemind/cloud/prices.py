@@ -1,7 +1,5 @@
 """Cache a region's instance prices, for cloud providers that publish them through a separate API."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 
 import structlog

@@ -4,8 +4,6 @@ The script embeds the install script, so the machine never runs unverified code 
 downloaded from the cluster and authenticated with the join token (`hivemind/installation/unpack.py`).
 """
 
-from __future__ import annotations
-
 import base64
 import gzip
 import json

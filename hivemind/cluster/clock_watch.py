@@ -1,7 +1,5 @@
 """Compares this node's clock with the Raft voters' clocks, and keeps an alert raised while it is wrong."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any
 

@@ -3,8 +3,6 @@
 Such a container cannot send a TCP reset itself, so a client on this machine would otherwise wait hours for a response.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Awaitable, Callable, Collection, Iterator
 from functools import partial

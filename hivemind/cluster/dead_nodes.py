@@ -1,7 +1,5 @@
 """Tracks the nodes that gossip considers dead, which is known seconds before the leader moves their tasks."""
 
-from __future__ import annotations
-
 import structlog
 
 from membership import Membership, MemberState

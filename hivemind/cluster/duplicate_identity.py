@@ -5,8 +5,6 @@ run of the daemon. If this node knows another boot ID for that node, it probes w
 `hivemind.lifecycle.cloned_machine_check` implements the rejected side.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress

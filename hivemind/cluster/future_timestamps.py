@@ -5,8 +5,6 @@ an admin must request their correction: a clock that used to be ahead is indisti
 behind.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Carries the gossip protocol's request-response exchanges as RPCs over the peer channel."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any
 

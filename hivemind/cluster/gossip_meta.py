@@ -1,7 +1,5 @@
 """The metadata that a daemon publishes about itself through gossip: its member's `meta`, at most 512 bytes."""
 
-from __future__ import annotations
-
 import enum
 
 import msgspec

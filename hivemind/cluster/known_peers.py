@@ -4,8 +4,6 @@ When all nodes start at the same time, there is no gossip yet. The Raft log also
 an entry only after a leader confirms that it is committed, and electing a leader requires reaching the other nodes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from pathlib import Path
 

@@ -4,8 +4,6 @@ A machine that loses power does not close its connections. The other nodes elect
 calls to the old leader would otherwise wait several seconds for their timeouts, and block all of this node's writes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any

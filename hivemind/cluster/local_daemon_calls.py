@@ -1,7 +1,5 @@
 """Lets local CLI commands call the daemon of a data directory, authenticated with that node's own identity."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Reports to the cluster when the leader sees that a node's Raft log has reverted to an earlier state."""
 
-from __future__ import annotations
-
 import structlog
 import trio
 

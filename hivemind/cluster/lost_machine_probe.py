@@ -1,7 +1,5 @@
 """Distinguishes lost nodes that are powered off from those whose containers still serve without a daemon."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from functools import partial
 

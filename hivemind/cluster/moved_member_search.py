@@ -3,8 +3,6 @@
 One successful contact is enough, because gossip then tells both sides where the other members are.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Sequence
 

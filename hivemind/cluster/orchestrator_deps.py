@@ -3,8 +3,6 @@
 The interfaces are defined in `hivemind/orchestrator/deps.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 import structlog

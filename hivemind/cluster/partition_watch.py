@@ -7,8 +7,6 @@ module therefore uses Raft log replication as its evidence. Durations count from
 observes before it acts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Set
 from typing import Any, Generic, TypeVar
 

@@ -5,8 +5,6 @@ that state, they come from the member that admitted it or from the `known_peers`
 has responded overrides a stored address.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from consensus.replica.state_machine import StateMachine

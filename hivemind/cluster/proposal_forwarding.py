@@ -3,8 +3,6 @@
 This implements the `Submit` interface of `consensus.replica.proposer`.
 """
 
-from __future__ import annotations
-
 from typing import Any, Protocol
 
 import msgspec

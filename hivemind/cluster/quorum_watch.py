@@ -3,8 +3,6 @@
 No alert can be stored without a leader, so each surviving node computes the alert itself.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 import structlog

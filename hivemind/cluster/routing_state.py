@@ -6,8 +6,6 @@ running. This view corrects both errors. Once the node has found a leader, the v
 the nodes tracked by `silent_nodes` and `lost_machine_probe`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Set
 from contextlib import contextmanager
 

@@ -5,8 +5,6 @@ silent once gossip considers it dead. In a cluster with a floating IP address, a
 within seconds, and its new holder must stop sending clients to the dead machine immediately.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable, Mapping
 

@@ -4,8 +4,6 @@ Probing starts only after a slow flush of the log, so an idle node writes nothin
 probe in a series is slow, because a disk that is merely busy has fast moments.
 """
 
-from __future__ import annotations
-
 import os
 import tempfile
 from collections.abc import Awaitable, Callable

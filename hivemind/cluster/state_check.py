@@ -9,8 +9,6 @@ A node also replaces its state if, while writing a snapshot, it finds that its r
 entries that produced them (consensus/replica/snapshot.py).
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Stores the last trusted time and the clock's jumps on disk, so that the next daemon can detect a new jump."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

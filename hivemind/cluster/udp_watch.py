@@ -4,8 +4,6 @@ The TCP fallback keeps the cluster stable, so nothing else reveals the fault. De
 lossy network lets some datagrams through, so neither raises the alert.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import trio

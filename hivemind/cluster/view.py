@@ -1,7 +1,5 @@
 """This node's view of the cluster (leader, voters and members), and the read barriers for consistent reads."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import suppress
 

@@ -4,8 +4,6 @@ The coordinating node proposes a step only after every node has applied the prev
 each other at all times, even if the rotation is interrupted. The next rotation request resumes where it stopped.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any
 

@@ -5,8 +5,6 @@ It is due after two thirds of its lifetime, or if it was signed with a clock tha
 Every member can decrypt the CA's key, so each node signs its own certificate.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import structlog

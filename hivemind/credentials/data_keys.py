@@ -3,8 +3,6 @@
 Data keys are themselves encrypted with the member key, which all nodes share. See `consensus/model/secret.py`.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable
 

@@ -3,8 +3,6 @@
 `membership.key_distribution` sends each change to the members.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable, Collection
 

@@ -1,7 +1,5 @@
 """The only writer of this node's identity file, which holds its certificate and keys."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -6,8 +6,6 @@ private key is encrypted with that key. A node that was unreachable fetches the 
 old keys, to decrypt older backups and values that were encrypted during the rotation.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable, Sequence
 from typing import Any

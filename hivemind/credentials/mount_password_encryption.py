@@ -1,7 +1,5 @@
 """Encrypt the plain-text passwords that versions before feature level 4 stored in volume mount options."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import structlog

@@ -4,8 +4,6 @@ This requires read access to a member's data directory. The CLI uses that member
 which proposes the change to the cluster.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

@@ -4,8 +4,6 @@ A helper is a `docker-credential-NAME` program, as used by Docker. The AWS, Goog
 expire after minutes or hours.
 """
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Callable, Mapping
 

@@ -1,7 +1,5 @@
 """Encrypt ("seal") and decrypt secrets in the replicated state with the member keys, which all nodes share."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Sequence
 

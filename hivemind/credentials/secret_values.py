@@ -1,7 +1,5 @@
 """Encrypt and decrypt the values of users' secrets."""
 
-from __future__ import annotations
-
 from nacl.exceptions import CryptoError
 
 from consensus.model.namespace import strip_namespace

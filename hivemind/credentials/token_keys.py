@@ -3,8 +3,6 @@
 The leader rotates the key when it gets old. Tokens signed with the previous key stay valid until they expire.
 """
 
-from __future__ import annotations
-
 import hashlib
 import secrets
 from collections.abc import Callable

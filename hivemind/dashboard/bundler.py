@@ -4,8 +4,6 @@ Only the syntax that the dashboard uses is supported: `import { a, b as c } from
 declaration, both at the start of a line. Vendored libraries stay separate imports.
 """
 
-from __future__ import annotations
-
 import posixpath
 import re
 from collections.abc import Callable, Mapping

@@ -1,7 +1,5 @@
 """Pack a Docker build context as a tar archive, and compute its fingerprint."""
 
-from __future__ import annotations
-
 import codecs
 import hashlib
 import os

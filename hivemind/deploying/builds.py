@@ -1,7 +1,5 @@
 """Build the images of a compose project's services before the stack is deployed."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

@@ -3,8 +3,6 @@
 This module prepares the project for the request, and shows the adoption plan.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping, Sequence
 from pathlib import Path

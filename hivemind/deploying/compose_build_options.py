@@ -1,7 +1,5 @@
 """Translate the keys under a compose service's `build` to the options and credentials of a build on a node."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Iterator, Mapping
 from pathlib import Path

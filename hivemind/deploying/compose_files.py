@@ -1,7 +1,5 @@
 """Find the compose files that a command refers to, and the name of their stack."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from pathlib import Path

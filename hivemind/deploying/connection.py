@@ -1,7 +1,5 @@
 """The cluster connection interface that the deploy library uses, with helpers for paginated lists."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import TYPE_CHECKING, Any, Protocol, Self, TypeVar
 

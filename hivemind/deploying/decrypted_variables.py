@@ -1,7 +1,5 @@
 """List a compose project's variables that came from encrypted files, so that the cluster keeps them secret."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """The client's model of a stack deploy's status, limited to the API fields that the client uses."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from hivemind.client.address import path_part

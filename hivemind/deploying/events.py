@@ -1,7 +1,5 @@
 """The progress events that a deploy reports to its caller."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """The user's choices for resolving conflicts between a project's local folders and their copies in volumes."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

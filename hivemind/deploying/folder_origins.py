@@ -4,8 +4,6 @@ A file that a volume has and the folder lacks was either deleted, or was never t
 fresh clone. Each sync therefore records the origins of its files, and only an origin of a file can have deleted it.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

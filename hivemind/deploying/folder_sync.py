@@ -3,8 +3,6 @@
 The first deploy fills each volume, and later deploys copy the local edits.
 """
 
-from __future__ import annotations
-
 import os
 import posixpath
 import shlex

@@ -1,7 +1,5 @@
 """Index the local folders that a compose project mounts, and upload them to their volumes."""
 
-from __future__ import annotations
-
 import os
 import posixpath
 import tarfile

@@ -1,7 +1,5 @@
 """Generate a compose file for an application folder that has none, by detecting how to build it."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable, Collection, Mapping, Sequence
 from pathlib import Path

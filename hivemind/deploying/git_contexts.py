@@ -3,8 +3,6 @@
 As with docker compose, the CLI clones them rather than a node, because it has the user's credentials and SSH keys.
 """
 
-from __future__ import annotations
-
 import re
 import tempfile
 from collections.abc import Mapping

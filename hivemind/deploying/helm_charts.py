@@ -1,7 +1,5 @@
 """Read a Helm chart and its values, and install or upgrade a release."""
 
-from __future__ import annotations
-
 import base64
 from itertools import chain
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Build one image on a cluster node, and stream its build log."""
 
-from __future__ import annotations
-
 import json
 from collections import deque
 from collections.abc import AsyncIterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Read user-supplied input files from paths, standard input and URLs."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

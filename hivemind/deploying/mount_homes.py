@@ -1,7 +1,5 @@
 """Ask the cluster which data a project's bind mounts get."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 

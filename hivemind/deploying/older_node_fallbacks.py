@@ -1,7 +1,5 @@
 """Fallbacks for deploying to older nodes, which reject newer query parameters and request fields."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, TypeVar
 

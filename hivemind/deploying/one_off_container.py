@@ -1,7 +1,5 @@
 """Prepare a one-off container of a compose project: build images, copy folders, and start dependencies."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """Find out whether an image gets the project's ``.env`` or ``.git``, because its Dockerfile copies everything."""
 
-from __future__ import annotations
-
 import os
 import posixpath
 import re

@@ -1,7 +1,5 @@
 """Deploy a compose project: build its images, copy its folders, and submit its services."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import ExitStack
 from functools import partial

@@ -1,7 +1,5 @@
 """Read a compose project, together with the local files that it mounts."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Mapping, Sequence

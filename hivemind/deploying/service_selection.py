@@ -1,7 +1,5 @@
 """Select the services of a compose project to deploy, and override their replica counts. Does no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 

@@ -4,8 +4,6 @@ SOPS encrypts each value with AES-GCM, using the value's path as associated data
 each recipient. An encrypted SHA-512 of all values, in order, detects files that were edited or merged without SOPS.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

@@ -5,8 +5,6 @@ the authenticated paths, and would change the spelling of numbers and timestamps
 corrupt input.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import re

@@ -1,7 +1,5 @@
 """Fetch the variables and build settings that a client needs from the cluster to read a stack's files."""
 
-from __future__ import annotations
-
 import msgspec
 from msgspec import Struct
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Submit a stack deploy in one request. The cluster then completes it or rolls it back."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any

@@ -1,7 +1,5 @@
 """Watch the progress of a stack deploy. Watching is read-only, so any client can stop and resume it."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from typing import TYPE_CHECKING

@@ -5,8 +5,6 @@ the next leader resumes from there. If a leader fails between sending and storin
 same line IDs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 import msgspec

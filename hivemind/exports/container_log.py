@@ -1,7 +1,5 @@
 """Read one container's log for export, resuming after the last line that the target received."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import trio

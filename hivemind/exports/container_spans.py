@@ -4,8 +4,6 @@ A span lasts from the container's creation until it serves. Every node sees the 
 so no extra cluster state is needed.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 

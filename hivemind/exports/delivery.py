@@ -1,7 +1,5 @@
 """Deliver exported logs or spans to a target, retrying until it accepts or permanently rejects them."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Awaitable, Callable
 

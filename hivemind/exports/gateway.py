@@ -1,7 +1,5 @@
 """Query and test the metrics, log and trace exports of any node, over the peer channel."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Protocol
 

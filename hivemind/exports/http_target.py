@@ -1,7 +1,5 @@
 """The authenticated HTTP client that sends exported logs and spans to their target."""
 
-from __future__ import annotations
-
 import base64
 import re
 from collections.abc import Awaitable, Callable

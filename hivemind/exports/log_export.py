@@ -5,8 +5,6 @@ and later resumes after the last delivered line. So no line is lost as long as t
 bounded, and containers are never blocked.
 """
 
-from __future__ import annotations
-
 import itertools
 import random
 from collections.abc import Callable

@@ -6,8 +6,6 @@ OTLP            https://opentelemetry.io/docs/specs/otlp/#otlphttp
 syslog          RFC 5424, with the framing of RFC 6587 on streams
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime

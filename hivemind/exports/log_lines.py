@@ -1,7 +1,5 @@
 """Data types for log export: batches of lines, their origin, and positions in a log. Does no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """Persist how much of each container's log was exported, so that export resumes after a daemon restart."""
 
-from __future__ import annotations
-
 from collections.abc import Container
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The log shipper: buffers all containers' log lines, and sends them to the target one batch at a time."""
 
-from __future__ import annotations
-
 import sys
 from collections import deque
 from collections.abc import Callable, Sequence

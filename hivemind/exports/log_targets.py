@@ -1,7 +1,5 @@
 """The log export targets (Elasticsearch, Loki, OTLP and syslog), chosen by the endpoint's URL."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from typing import Protocol

@@ -1,7 +1,5 @@
 """Serve Prometheus metrics on a separate port, unauthenticated, if the `metrics.*` settings enable it."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Collection
 from functools import partial

@@ -3,8 +3,6 @@
 The official library would add 20 MB of memory and a third of a second of import time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from itertools import islice
 from typing import Any

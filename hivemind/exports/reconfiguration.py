@@ -1,7 +1,5 @@
 """Run a metrics, log or trace export with the cluster's settings, and restart it when they change."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TypeVar

@@ -7,8 +7,6 @@ Sources: "Failures" of OTLP/HTTP and the Collector's `receiver/otlpreceiver`; Lo
 `pkg/ingester/stream.go`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 

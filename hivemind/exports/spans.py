@@ -1,7 +1,5 @@
 """Trace spans, and the string forms in which span IDs are propagated. Does no I/O."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 

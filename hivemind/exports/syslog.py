@@ -4,8 +4,6 @@ Syslog has no acknowledgements. Over TCP and TLS, lines count as delivered once 
 them. Over UDP, they count as delivered unless ICMP reports that nothing is listening.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import select

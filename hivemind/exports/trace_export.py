@@ -1,7 +1,5 @@
 """Export spans to the target configured by the `tracing.*` settings: Jaeger, or any OTLP receiver."""
 
-from __future__ import annotations
-
 import random
 from collections import deque
 from collections.abc import Callable, Sequence

@@ -4,8 +4,6 @@ OTLP     https://github.com/open-telemetry/opentelemetry-proto, trace/v1
 Jaeger   https://github.com/jaegertracing/jaeger-idl, jaeger.thrift, in Thrift's binary protocol
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable, Sequence
 

@@ -1,7 +1,5 @@
 """Create trace spans for the API requests that this node handles."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -3,8 +3,6 @@
 This is needed because the node reads the files with the daemon's permissions.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from pathlib import Path

@@ -3,8 +3,6 @@
 Each format is deployed in the same way as by its CLI command.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Mapping, Sequence

@@ -3,8 +3,6 @@
 It reads an `InspectionRequest` from standard input, and writes msgpack to standard output.
 """
 
-from __future__ import annotations
-
 import os
 import resource
 import sys

@@ -3,8 +3,6 @@
 It reads a `DeployRequest` from standard input. Its output becomes the log of the pipeline run.
 """
 
-from __future__ import annotations
-
 import os
 import resource
 import sys

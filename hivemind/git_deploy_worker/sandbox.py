@@ -5,8 +5,6 @@ It guards against a symlink deep inside a mounted folder, and against code that 
 an audit hook (PEP 578) and, if the kernel supports it, Landlock (landlock(7)), which also restricts C code and root.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

@@ -1,7 +1,5 @@
 """Turns bind(2) errors into startup errors that name the address and the setting to change."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Iterator

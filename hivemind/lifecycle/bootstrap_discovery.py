@@ -4,8 +4,6 @@ The `bootstrap_election` module decides which machine creates the cluster. Until
 port with a certificate from its own throwaway CA. `peer.shared_secret_auth` explains why the responses can be trusted.
 """
 
-from __future__ import annotations
-
 import random
 import secrets
 import time

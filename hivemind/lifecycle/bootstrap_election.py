@@ -8,8 +8,6 @@ others; it could create a second cluster only if a majority had lost their data.
 Etcd's static bootstrap also needs a majority, whereas Consul's `bootstrap_expect` waits for all machines.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 
 from msgspec import Struct

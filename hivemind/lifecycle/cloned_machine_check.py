@@ -5,8 +5,6 @@ daemon listens, votes or starts a container, it performs this handshake with the
 address. A rejection is recorded in a file, so that the clone cannot take over when the original restarts.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Initializes a new cluster: generates its CA, keys, join secret and admin user."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Awaitable, Callable, Sequence
 

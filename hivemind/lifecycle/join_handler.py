@@ -1,7 +1,5 @@
 """Admits a new node to the cluster: checks its join secret, signs its certificate, and adds it through Raft."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Joins a new node to a cluster: tries each seed address until a member admits or rejects the node."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

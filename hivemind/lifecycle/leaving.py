@@ -4,8 +4,6 @@ Replicated volumes move to other nodes first, however long that takes. Other nam
 they hold the user's data. Images that no other node accepted also stay.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable, Mapping
 

@@ -1,7 +1,5 @@
 """Announces this daemon to the cluster: joins gossip, and reports its startup and planned restarts."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Awaitable, Callable
 

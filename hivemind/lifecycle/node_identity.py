@@ -1,7 +1,5 @@
 """Obtains the node's identity at daemon startup: loads the existing one, or creates or joins a cluster."""
 
-from __future__ import annotations
-
 import shlex
 import socket
 import time

@@ -4,8 +4,6 @@ The file is written before the identity, and deleted when all steps are done. A 
 resumes at its next start.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

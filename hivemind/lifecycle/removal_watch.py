@@ -4,8 +4,6 @@ The log alone is not enough. A removed node receives no more entries, so it may 
 its containers would keep running alongside their replacements.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 import trio

@@ -1,7 +1,5 @@
 """Checks at startup that the seed nodes (the `join` setting) are in the same cluster as this node."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 

@@ -5,8 +5,6 @@ services, so all three still work while the daemon stops. A plain daemon restart
 keep running.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 import trio

@@ -7,8 +7,6 @@ first, which loses nothing.
 An upgrade runs this code for a node of an older version, so it may use only commands that all releases understand.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 
 import structlog

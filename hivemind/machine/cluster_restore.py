@@ -3,8 +3,6 @@
 All functions block.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The `hivemind doctor` checks of the daemon's protection from containers: OOM score, reserved resources."""
 
-from __future__ import annotations
-
 from hivemind.config import DaemonConfig
 from hivemind.machine import doctor_findings
 from hivemind.machine.doctor_findings import Finding, FindingSeverity

@@ -1,7 +1,5 @@
 """Run the read-only checks of `hivemind doctor` on this machine, with or without a running daemon."""
 
-from __future__ import annotations
-
 import errno
 import json
 import os

@@ -1,7 +1,5 @@
 """Turn the measurements of `hivemind doctor` into findings, each with a severity and advice. Does no I/O."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from enum import StrEnum

@@ -1,7 +1,5 @@
 """Detect and stop this machine's keepalived, which holds floating addresses, from outside the daemon."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from hivemind.peer.identity import Identity

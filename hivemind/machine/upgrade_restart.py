@@ -7,8 +7,6 @@ reads the cluster state from the node's files.
     python -m hivemind.machine.upgrade_restart      restarts a running service; for the Debian package
 """
 
-from __future__ import annotations
-
 import shutil
 import sys
 import tempfile

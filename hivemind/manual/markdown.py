@@ -1,7 +1,5 @@
 """Parse the Markdown of the manual's pages: CommonMark with tables, as GitHub renders it."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cache

@@ -3,8 +3,6 @@
 The files are in three folders. Topic names and URLs do not include the folder, so a page can move between them.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from functools import cache

@@ -1,7 +1,5 @@
 """Search the manual for a term, for ``hivemind help``. The web site's search is in static/manual.js."""
 
-from __future__ import annotations
-
 import re
 
 from hivemind.manual.pages import load_pages

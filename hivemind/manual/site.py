@@ -3,8 +3,6 @@
 All links are relative, so a proxy may serve the site under a different path.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Render manual pages as terminal text, with fitted tables, indented code, and linked topics at the end."""
 
-from __future__ import annotations
-
 import re
 import textwrap
 from collections.abc import Callable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Builds a node's core (Raft, state machine and peer channel), and then its gossip membership."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import asynccontextmanager

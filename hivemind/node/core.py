@@ -1,7 +1,5 @@
 """The core services of a running node, such as Raft and the state machine, which all components depend on."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 

@@ -4,8 +4,6 @@ Only an error in the Raft log, the peer channel or gossip terminates the daemon.
 component (`Component`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Tunes the daemon's two memory managers: glibc's malloc and Python's garbage collector."""
 
-from __future__ import annotations
-
 import ctypes
 import gc
 import time

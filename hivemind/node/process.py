@@ -1,7 +1,5 @@
 """The daemon's entry point: sets up logging, signals, the engine and the node's identity, then runs the node."""
 
-from __future__ import annotations
-
 import os
 import resource
 import secrets

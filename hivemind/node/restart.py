@@ -1,7 +1,5 @@
 """Restarts the daemon with `exec`. The PID is kept, so this works with or without a service manager."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Provides the values of secrets and config files to this node's containers."""
 
-from __future__ import annotations
-
 from consensus.model.mounts import DataKind
 from consensus.model.secret import SecretUnavailable
 from consensus.model.secret_and_config_versions import make_version_row_key

@@ -1,7 +1,5 @@
 """Reads the values of secrets that settings and pipelines refer to by name."""
 
-from __future__ import annotations
-
 from consensus.model.namespace import DEFAULT, split
 from consensus.model.secret import SecretUnavailable
 from consensus.queries.namespace_authorization import make_namespace_lookup

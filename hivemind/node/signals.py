@@ -1,7 +1,5 @@
 """The daemon's signal handling: SIGTERM and SIGINT stop it, and SIGHUP reloads its settings."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Renews the expired certificate of a single-node cluster, where no other node could readmit the node."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import structlog

@@ -1,7 +1,5 @@
 """Prometheus metrics for the resource usage of each container on this node, taken from its usage history."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily

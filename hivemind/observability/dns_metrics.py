@@ -1,7 +1,5 @@
 """Prometheus metrics for this node's DNS resolver."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import dns.rcode

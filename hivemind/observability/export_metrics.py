@@ -1,7 +1,5 @@
 """Prometheus metrics for this node's exports of logs, traces and metrics to other systems."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily

@@ -1,7 +1,5 @@
 """Prometheus metrics for the gossip membership protocol."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from itertools import accumulate
 

@@ -1,7 +1,5 @@
 """The daemon's logging setup: structured events on standard error, in console or JSON format."""
 
-from __future__ import annotations
-
 import logging
 import os
 import sys

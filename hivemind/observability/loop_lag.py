@@ -1,7 +1,5 @@
 """Measure how long individual task steps block the event loop, delaying all other tasks of the daemon."""
 
-from __future__ import annotations
-
 import math
 import time
 

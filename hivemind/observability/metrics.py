@@ -1,7 +1,5 @@
 """The daemon's metrics in the Prometheus text format, collected on every scrape."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from itertools import accumulate

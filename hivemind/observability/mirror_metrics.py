@@ -1,7 +1,5 @@
 """Prometheus metrics for this node's mirrors of other nodes' volumes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 
 from prometheus_client.core import GaugeMetricFamily

@@ -1,7 +1,5 @@
 """Prometheus metrics for the HTTP requests to app domains that this node has served."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 
 from prometheus_client.core import CounterMetricFamily

@@ -4,8 +4,6 @@ A daemon that is waiting for other machines counts as started, so that `systemct
 on another.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

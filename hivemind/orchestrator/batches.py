@@ -1,7 +1,5 @@
 """Splits the orchestrator's large task commands, so that applying one blocks the event loop for under 20 ms."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import TypeVar
 

@@ -1,7 +1,5 @@
 """Tracks the names of changed apps and jobs separately for each of the orchestrator's reconcilers."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 

@@ -3,8 +3,6 @@
 The scheduler's settings are replicated instead: see `consensus.model.scheduler_settings`.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 

@@ -1,7 +1,5 @@
 """The dependencies that the daemon injects into the orchestrator."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 

@@ -5,8 +5,6 @@ not act on stale state. `read_barrier` gives the index to wait for: it returns o
 committed, and all older entries precede that one. When the node loses leadership, the task is cancelled immediately.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 import structlog

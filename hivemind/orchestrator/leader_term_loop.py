@@ -7,8 +7,6 @@ rounds continue until nothing is left to do. Large plans are computed in a worke
 While all nodes are healthy, a round caused only by a log entry skips the node checks: see `_HealthyNodesCache`.
 """
 
-from __future__ import annotations
-
 import math
 import weakref
 from collections.abc import Sequence

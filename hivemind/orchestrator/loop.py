@@ -3,8 +3,6 @@
 It runs the reconciliation loop (`LeaderTermLoop`) while this node is the Raft leader.
 """
 
-from __future__ import annotations
-
 import structlog
 import trio
 

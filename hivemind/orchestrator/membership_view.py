@@ -1,7 +1,5 @@
 """The orchestrator's interface to gossip membership, which reports which nodes are alive."""
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Mapping
 from typing import Protocol

@@ -1,7 +1,5 @@
 """The orchestrator's interface to the local Raft node."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 

@@ -5,8 +5,6 @@ order, each on the state produced by the earlier stages' commands. Every stage k
 and no stage changes another stage's record: see `ChangedNames`.
 """
 
-from __future__ import annotations
-
 import operator
 from collections.abc import Callable, Collection, Sequence, Set
 from functools import partial

@@ -1,7 +1,5 @@
 """Timers that make the orchestrator re-examine an app or job at a set time, such as a job's next run."""
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Iterable
 

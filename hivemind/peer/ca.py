@@ -3,8 +3,6 @@
 Keys are EC P-256, which every TLS 1.3 stack supports. A signature takes about 0.1 ms.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 from datetime import UTC, datetime, timedelta

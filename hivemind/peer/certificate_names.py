@@ -3,8 +3,6 @@
 The subject's O is the cluster id and its CN is the node id. A URI in the subject alternative name (SAN) repeats both.
 """
 
-from __future__ import annotations
-
 import re
 
 import msgspec

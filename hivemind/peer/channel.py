@@ -1,7 +1,5 @@
 """Defines `PeerChannel`, the node-to-node transport for RPCs, message queues and byte streams over mutual TLS."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager

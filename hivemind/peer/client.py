@@ -1,7 +1,5 @@
 """Connects to a peer node: TCP, TLS and the hello handshake, all within one deadline."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from typing import Any

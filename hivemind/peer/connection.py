@@ -1,7 +1,5 @@
 """Sends and receives peer protocol messages over one TLS connection."""
 
-from __future__ import annotations
-
 import select
 import socket
 import struct

@@ -3,8 +3,6 @@
 Handshakes are limited in total and per IP address, and streams per IP address.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Holds the node's current identity and TLS contexts, which can be replaced while connections are open."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from cryptography import x509

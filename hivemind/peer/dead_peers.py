@@ -4,8 +4,6 @@ TCP keepalive works only when all data has been acknowledged; otherwise TCP retr
 is no solution, because it would also close a stream whose reader merely pauses.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress

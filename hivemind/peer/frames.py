@@ -1,7 +1,5 @@
 """Framing for the peer protocol: a 4-byte big-endian length, then that many bytes of msgpack. Does no I/O."""
 
-from __future__ import annotations
-
 import struct
 
 _LENGTH = struct.Struct(">I")

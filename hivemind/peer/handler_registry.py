@@ -1,7 +1,5 @@
 """The registry of this node's RPC and stream handlers, which serve other nodes and this node itself."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any, Protocol
 

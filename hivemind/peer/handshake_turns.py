@@ -4,8 +4,6 @@ A step takes about a millisecond. When a partition heals, a thousand nodes recon
 limit, their handshakes delay the leader's heartbeats by seconds, which causes an election.
 """
 
-from __future__ import annotations
-
 import trio
 
 STEPS_PER_ITERATION = 8

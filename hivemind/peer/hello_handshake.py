@@ -4,8 +4,6 @@ Each side states its lowest and highest protocol version, and the highest versio
 does no I/O.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from hivemind.peer.certificate_names import CertificateName

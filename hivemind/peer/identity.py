@@ -3,8 +3,6 @@
 It is one file, `<data-dir>/identity/identity.json`, because key and certificate must change together.
 """
 
-from __future__ import annotations
-
 import ssl
 import tempfile
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The server side of peer RPCs, message links and streams, after a connection's handshake has completed."""
 
-from __future__ import annotations
-
 import structlog
 import trio
 

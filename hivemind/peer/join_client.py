@@ -1,7 +1,5 @@
 """The client side of the join protocol: a node without a certificate contacts a member and requests one."""
 
-from __future__ import annotations
-
 import secrets
 import ssl
 import time

@@ -4,8 +4,6 @@ A joining node uses the fingerprint to verify the cluster before it sends the se
 the secret's hash for comparison.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import re

@@ -1,7 +1,5 @@
 """Metrics of the peer channel, the node-to-node transport."""
 
-from __future__ import annotations
-
 import msgspec
 
 

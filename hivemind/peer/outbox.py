@@ -1,7 +1,5 @@
 """The send queue of a peer connection, bounded by frame count and bytes, and drained by one writer task."""
 
-from __future__ import annotations
-
 from collections import deque
 
 import trio

@@ -1,7 +1,5 @@
 """Outgoing links: one-way message queues to peer nodes, which reconnect automatically until they are closed."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tracks whether the members reject this node's connections because it was removed from the cluster."""
 
-from __future__ import annotations
-
 
 class RemovalRejectionTracker:
     """Records whether members accept or reject this node's handshakes. `reason` is from the latest rejection."""

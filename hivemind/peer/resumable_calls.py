@@ -8,8 +8,6 @@ Invariant: a handler runs at most once. A request is resent only if the callee's
 Older versions ignore the token and lack both resumption services, so their calls fail with the connection.
 """
 
-from __future__ import annotations
-
 import math
 import secrets
 from collections import deque

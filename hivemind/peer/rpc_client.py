@@ -1,7 +1,5 @@
 """The client side of peer RPCs: one connection per peer multiplexes many calls, with responses in any order."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import trio

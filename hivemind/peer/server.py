@@ -3,8 +3,6 @@
 A failing connection never stops the listener.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import structlog

@@ -13,8 +13,6 @@ If a cluster was bootstrapped with a shared secret, the derived key is its join 
 the shared secret no longer admits nodes.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 from typing import Any

@@ -1,7 +1,5 @@
 """Byte streams between two nodes, with backpressure and half-close. Handler errors are sent to the peer."""
 
-from __future__ import annotations
-
 from types import TracebackType
 from typing import Protocol
 

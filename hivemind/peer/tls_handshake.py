@@ -1,7 +1,5 @@
 """Performs TLS handshakes between nodes, and turns their failures into readable messages on both sides."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 

@@ -6,8 +6,6 @@ space, and receiving yields once. The end of the TCP connection counts as the en
 `close_notify`, because the framing reveals truncation.
 """
 
-from __future__ import annotations
-
 import os
 import ssl
 

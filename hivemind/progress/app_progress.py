@@ -1,7 +1,5 @@
 """Wait until an app's replicas are running and healthy, and show the progress."""
 
-from __future__ import annotations
-
 import time
 from datetime import datetime
 from functools import partial

@@ -1,7 +1,5 @@
 """Wait for stack backups, with a progress bar."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

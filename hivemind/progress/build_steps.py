@@ -1,7 +1,5 @@
 """Shows the build of a deploy as steps at a terminal. Its output collapses when it succeeds."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import sys

@@ -3,8 +3,6 @@
 Such a cluster cannot finish or roll back a deploy automatically.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """The connection interface needed by the functions that wait for deploys and print their progress."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from hivemind.deploying.connection import Connection

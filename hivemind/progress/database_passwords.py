@@ -1,7 +1,5 @@
 """Wait until a database that was added to a stack, and its client apps, all use its new password."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click

@@ -1,7 +1,5 @@
 """Show what a deploy has changed, and wait for the changes to take effect."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click

@@ -1,7 +1,5 @@
 """Shows a deploy as a list of steps at a terminal, with the live log of the running step."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Wait for an app's deployment and for the replicas that it started, or roll it back."""
 
-from __future__ import annotations
-
 import math
 
 from consensus.model.namespace import DEFAULT, qualify_name

@@ -1,7 +1,5 @@
 """Explain why an app's containers are not serving: the reason, their last log lines, and what to do next."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """Print the progress events that `hivemind.deploying` reports."""
 
-from __future__ import annotations
-
 from typing import assert_never
 
 import click

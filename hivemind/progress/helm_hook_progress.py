@@ -1,7 +1,5 @@
 """Wait for the hooks of a Helm release."""
 
-from __future__ import annotations
-
 import sys
 from typing import TYPE_CHECKING, Any
 

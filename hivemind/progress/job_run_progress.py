@@ -1,7 +1,5 @@
 """Wait for a job's run to finish."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any

@@ -1,7 +1,5 @@
 """Prints the steps that the cluster recommends."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Sequence
 

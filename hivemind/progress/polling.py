@@ -1,7 +1,5 @@
 """Poll the API until a condition holds."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable
 from contextlib import aclosing, suppress

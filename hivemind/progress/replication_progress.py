@@ -1,7 +1,5 @@
 """Wait until volumes have moved to the storage pool and been replicated, as a command requested."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Wait for the steps of an app's deployment, and show their progress."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

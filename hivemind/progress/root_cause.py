@@ -1,7 +1,5 @@
 """Prints the root cause of a failed deploy or build, and groups the alerts that it caused."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 

@@ -4,8 +4,6 @@ In a pipe, a new line is printed for each change. At a terminal, each service ha
 the node is too old to report the deploy's steps.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager

@@ -3,8 +3,6 @@
 A machine without power resets no connection, so a pending request looks like a slow step until it times out.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, TypeVar
 

@@ -1,7 +1,5 @@
 """Wait for a stack deploy, and print its progress and its result."""
 
-from __future__ import annotations
-
 import math
 import sys
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The leader's controller for rolling reboots, which drives the current run and validates new requests."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Predict the downtime that rebooting a node would cause, as messages for users. Does no I/O."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
 

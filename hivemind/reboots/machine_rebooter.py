@@ -1,7 +1,5 @@
 """The node-local part of rolling reboots: report this machine's boot ID, and reboot it on request."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil

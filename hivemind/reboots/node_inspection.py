@@ -1,7 +1,5 @@
 """Query the nodes about their machines and floating addresses, for rolling reboots."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import TypeVar
 

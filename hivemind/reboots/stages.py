@@ -1,7 +1,5 @@
 """The state machine of a rolling reboot: what each stage waits for, and what follows it. Does no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec import Struct

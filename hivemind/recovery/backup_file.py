@@ -1,7 +1,5 @@
 """Read a backup file of a cluster's state. Also works on macOS and Windows. All functions block."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

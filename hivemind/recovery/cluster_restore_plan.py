@@ -1,7 +1,5 @@
 """Plan a cluster restore: choose a saved state and each stack's recovery point from a backup repository."""
 
-from __future__ import annotations
-
 import math
 import platform
 from collections.abc import Collection, Sequence

@@ -3,8 +3,6 @@
 This needs no login, only access to the node's data directory.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

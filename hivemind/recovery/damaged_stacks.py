@@ -1,7 +1,5 @@
 """Finds what can still be restored of a stack that a cluster restore skips, because its recovery point is damaged."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

@@ -3,8 +3,6 @@
 The state already contains a pending restore for each stack, so no container can start before its data is restored.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """On the leader, reload lost images from the backup repository, as after a cluster restore."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 import trio

@@ -3,8 +3,6 @@
 All functions block. They work even if some Raft log entries cannot be applied, by skipping those entries.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Iterable
 from pathlib import Path

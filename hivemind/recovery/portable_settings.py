@@ -1,7 +1,5 @@
 """Carry daemon settings, such as `tls: required`, from a lost cluster to its replacement."""
 
-from __future__ import annotations
-
 import json
 import tempfile
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Add a stack's compose project to a recovery point, so that restic alone can restore the application."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus.model.recovery_point import RecoveryPoint

@@ -5,8 +5,6 @@ keeps all other entries. A node whose log ends before the repaired position need
 the repaired nodes. All functions block.
 """
 
-from __future__ import annotations
-
 import itertools
 import shlex
 from collections.abc import Sequence

@@ -5,8 +5,6 @@ started after that state was saved is kept. Deleting pack files (bundles of back
 backup, for the same reason that a former leader may safely keep pruning.
 """
 
-from __future__ import annotations
-
 import math
 import sys
 from collections.abc import AsyncGenerator, Collection, Sequence, Set

@@ -1,7 +1,5 @@
 """Create a new cluster from a backup of the replicated state. All functions block."""
 
-from __future__ import annotations
-
 import shutil
 import time
 from collections.abc import Callable, Iterable

@@ -1,7 +1,5 @@
 """A leader task that continuously backs up the cluster's state and images to the backup repository."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial

@@ -3,8 +3,6 @@
 All functions block.
 """
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from pathlib import Path

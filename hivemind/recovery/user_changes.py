@@ -3,8 +3,6 @@
 Changes to observed status, as opposed to declared configuration, are ignored.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from operator import attrgetter
 from typing import Any

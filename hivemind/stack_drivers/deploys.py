@@ -1,7 +1,5 @@
 """Execute the steps of in-progress stack deploys on the leader, with one task per stack."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Execute the steps of stack restores on the leader, with one task per restore."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import TypeVar

@@ -1,7 +1,5 @@
 """Record the homes of the mounted sources of stacks that an earlier version, or one of its clients, has deployed."""
 
-from __future__ import annotations
-
 import structlog
 import trio
 

@@ -1,7 +1,5 @@
 """Detects the address to advertise to other nodes when the settings do not specify one."""
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 from pathlib import Path

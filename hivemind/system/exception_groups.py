@@ -1,7 +1,5 @@
 """Helpers for unwrapping exception groups."""
 
-from __future__ import annotations
-
 
 def first_error(error: BaseException) -> BaseException:
     """Return the first leaf exception of a possibly nested group, or `error` itself if it is not a group."""

@@ -1,7 +1,5 @@
 """Runs a CLI command's async code under trio so that Ctrl-C reliably stops it at any moment."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Awaitable, Callable
 from typing import TypeVar, TypeVarTuple

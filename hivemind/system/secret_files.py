@@ -1,7 +1,5 @@
 """Reads passwords, passphrases, tokens and keys from files, tolerating any encoding and line endings."""
 
-from __future__ import annotations
-
 import codecs
 from contextlib import suppress
 from pathlib import Path

@@ -4,8 +4,6 @@ Colours, tabs and line endings pass through. All other control characters are sh
 the cursor, set the window title or write to the clipboard. Output to pipes and files is not modified.
 """
 
-from __future__ import annotations
-
 import codecs
 import io
 import os

@@ -1,7 +1,5 @@
 """Print the failure impact report, which shows what stops if a node fails."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from itertools import groupby
 from typing import Any

@@ -3,8 +3,6 @@
 See https://pkg.go.dev/text/template. This module is slow to import, so only commands that use a template import it.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import functools

@@ -1,7 +1,5 @@
 """Format sizes, times and ports in human-readable form. Does no I/O."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from typing import Any

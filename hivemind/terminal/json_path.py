@@ -3,8 +3,6 @@
 Paths may use the field names of ``-o json``, or Kubernetes field names such as ``.metadata.name``.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Notes and warnings on standard error, and the exit codes of CLI commands."""
 
-from __future__ import annotations
-
 import enum
 import sys
 from collections.abc import Iterator

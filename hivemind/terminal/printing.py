@@ -1,7 +1,5 @@
 """Print API responses as tables for people, or as JSON or YAML for programs."""
 
-from __future__ import annotations
-
 import json
 import re
 import sys

@@ -1,7 +1,5 @@
 """Show progress on standard error: a bar on a terminal, and otherwise one line per change."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Raw terminal I/O for forwarding the standard streams to another program, on Linux, macOS and Windows."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

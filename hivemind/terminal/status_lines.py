@@ -1,7 +1,5 @@
 """Lines on a terminal that are updated in place, one for each object, as `docker compose up` prints them."""
 
-from __future__ import annotations
-
 import io
 import sys
 from collections.abc import Callable, Iterator, Sequence

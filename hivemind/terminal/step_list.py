@@ -1,7 +1,5 @@
 """A list of steps on a terminal that is updated in place. The running step shows its last lines below it."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Callable, Iterator, Sequence

@@ -3,8 +3,6 @@
 It formats ten thousand rows in 0.1 s. rich's tables look the same, but take eight seconds.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from itertools import zip_longest

@@ -1,7 +1,5 @@
 """Query all nodes for the version of Hivemind that they run, for cluster upgrades."""
 
-from __future__ import annotations
-
 from api.containers.fan_out import query_nodes
 from consensus.raft import RaftNode
 from consensus.replica.state_machine import StateMachine

@@ -1,7 +1,5 @@
 """Build the shell commands for nodes that must be upgraded manually. Does no I/O."""
 
-from __future__ import annotations
-
 import shlex
 
 from consensus.model.node import NodeFacts

@@ -1,7 +1,5 @@
 """Plan a cluster upgrade: find the newest version, check for blockers, and order the nodes. Does no I/O."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterable, Iterator, Mapping

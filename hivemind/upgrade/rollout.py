@@ -3,8 +3,6 @@
 A swap may keep a daemon down for minutes, so a node starts its swap only once it writes no volume that can fail over.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any
 

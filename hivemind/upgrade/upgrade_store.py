@@ -1,7 +1,5 @@
 """The files on the node that drives an upgrade: the record of its last upgrade, and backups of the state."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

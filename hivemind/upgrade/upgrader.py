@@ -1,7 +1,5 @@
 """Start, report and cancel the cluster upgrades that this node drives as their source."""
 
-from __future__ import annotations
-
 import math
 import secrets
 from collections.abc import Awaitable, Callable

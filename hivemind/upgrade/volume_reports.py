@@ -1,7 +1,5 @@
 """Describe what a cluster upgrade does to replicated volumes, and what it waits for. Does no I/O."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator
 

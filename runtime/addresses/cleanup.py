@@ -3,8 +3,6 @@
 Other programs on the machine can use this module after the daemon has exited.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 import trio

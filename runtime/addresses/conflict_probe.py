@@ -4,8 +4,6 @@ The probes contain none of this machine's addresses, so they do not change any n
 in RFC 5227, and neighbour solicitations as in the duplicate address detection of RFC 4862.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 import struct

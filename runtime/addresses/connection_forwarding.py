@@ -6,8 +6,6 @@ kernel removes all of this after `LEASE_S`, so a daemon that dies does not leave
 raise NftError or OSError.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 import struct

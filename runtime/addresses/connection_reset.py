@@ -5,8 +5,6 @@ connections to the other candidates. The node that takes over the address provok
 "tickle ACK"), to which that node's kernel replies with a reset.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import time
 from collections.abc import Callable, Collection, Iterable

@@ -3,8 +3,6 @@
 They set keepalived's priorities, and record its running configuration for the next daemon. Methods raise OSError.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Mapping

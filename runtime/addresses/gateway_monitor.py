@@ -1,7 +1,5 @@
 """Pings the routers through which clients reach floating addresses, to detect that this node is cut off."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Set
 
 import structlog

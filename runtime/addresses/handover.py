@@ -6,8 +6,6 @@
 3. While the former holder has open connections, it renews the leases for the forwarding and the loopback address.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Sequence
 

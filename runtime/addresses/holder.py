@@ -5,8 +5,6 @@ needs neither a Raft quorum nor a running daemon. Before a node joins the electi
 with the other candidates, so that it hears the current holder and does not claim the address itself.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from pathlib import Path

@@ -3,8 +3,6 @@
 All functions block briefly and raise OSError.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import ipaddress

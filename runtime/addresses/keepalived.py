@@ -5,8 +5,6 @@ keepalived consists of a parent process and a child process that speaks VRRP. Th
 and the child gives up its addresses when the parent exits.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -5,8 +5,6 @@ node that comes back does not move any address. Problems lower a node's priority
 so if no node is healthy, the one with the least serious problem holds the address. See RFC 5798.
 """
 
-from __future__ import annotations
-
 import enum
 import ipaddress
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The node-to-node RPCs for floating IP addresses. All calls can raise GatewayError."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from runtime.peers.rpc import NOTHING, Service

@@ -1,7 +1,5 @@
 """Chooses the interface, VRRP source address and VRRP peers for each floating address on this machine."""
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Collection, Iterable, Mapping, Sequence
 

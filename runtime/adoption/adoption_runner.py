@@ -4,8 +4,6 @@ The project's data is copied while it runs. The project is then stopped, and the
 adoption fails, the project is started again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack
 from functools import partial

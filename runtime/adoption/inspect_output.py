@@ -1,7 +1,5 @@
 """Extracts a container's networks, DNS names and links to other containers from `docker inspect` output."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """Finds a Docker Compose project by its container labels, and inventories it so that a stack can adopt it."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress

@@ -4,8 +4,6 @@ A mount keeps referring to the original files, so copying the source path for an
 the container is writing.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Iterable

@@ -3,8 +3,6 @@
 The project's containers are never stopped automatically.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 import structlog

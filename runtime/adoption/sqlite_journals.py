@@ -5,8 +5,6 @@ SQLite removes them on a clean shutdown. After an unclean shutdown, the journals
 lacks, or be needed to roll back an incomplete transaction.
 """
 
-from __future__ import annotations
-
 import posixpath
 import shlex
 import tarfile

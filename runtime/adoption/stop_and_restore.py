@@ -3,8 +3,6 @@
 Restart policies are disabled so that the containers stay stopped. Both operations are idempotent.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from graphlib import CycleError, TopologicalSorter

@@ -4,8 +4,6 @@ Images are taken from the engine because a registry may have deleted an image th
 in no registry.
 """
 
-from __future__ import annotations
-
 import io
 import tempfile
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable

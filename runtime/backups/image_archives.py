@@ -6,8 +6,6 @@ therefore stored uncompressed, under the digest that the image's configuration g
 Source: the Docker image specification, "Combined Image JSON + Filesystem Changeset Format".
 """
 
-from __future__ import annotations
-
 import gzip
 import io
 import tarfile

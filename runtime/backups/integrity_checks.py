@@ -3,8 +3,6 @@
 The summary is stored in the cluster's state. Only `find_damaged_data` downloads file data.
 """
 
-from __future__ import annotations
-
 import re
 
 from msgspec import Struct

@@ -3,8 +3,6 @@
 Each blob is stored once, under its digest.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import aclosing
 

@@ -3,8 +3,6 @@
 Its base backups are the volume snapshots in recovery points (backups of a whole stack).
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import asynccontextmanager
 

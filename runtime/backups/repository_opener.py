@@ -1,7 +1,5 @@
 """Opens backup repositories with the cluster's keys."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

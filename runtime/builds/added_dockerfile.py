@@ -4,8 +4,6 @@ This is needed for a Dockerfile that is ignored, inline, or in another directory
 The entry is marked with a PAX record, which older nodes and engines ignore.
 """
 
-from __future__ import annotations
-
 import io
 import tarfile
 

@@ -3,8 +3,6 @@
 The builder has no registry credentials, and no access to the images in the cluster's own registry.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct, field
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Routes an image build to a suitable node with a container engine."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from functools import partial

@@ -1,7 +1,5 @@
 """Prepares the inputs that BuildKit reads through a build's session: files, named contexts and credentials."""
 
-from __future__ import annotations
-
 import hashlib
 import secrets
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping

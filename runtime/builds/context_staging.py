@@ -3,8 +3,6 @@
 The client then does not have to wait for the builder, and the builder can read individual files.
 """
 
-from __future__ import annotations
-
 import lzma
 import posixpath
 import tarfile

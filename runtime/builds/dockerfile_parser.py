@@ -4,8 +4,6 @@ Source: the Dockerfile reference, "Parser directives", "FROM", "COPY --from", "R
 ARG and FROM interact".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import takewhile

@@ -4,8 +4,6 @@ Source: moby/patternmatcher (`MatchesUsingParentResults`, and the package ignore
 tonistiigi/fsutil, with which BuildKit walks a context.
 """
 
-from __future__ import annotations
-
 import codecs
 import re
 

@@ -1,7 +1,5 @@
 """Builds images on this node's engine, and stores them in the cluster's registry."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable
 
 import structlog

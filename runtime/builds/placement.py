@@ -1,7 +1,5 @@
 """Chooses the node on which an image is built."""
 
-from __future__ import annotations
-
 import hashlib
 from collections import Counter
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The client and server sides of a remote image build: the client streams the context, and gets events back."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """Protects a build's secrets and SSH keys: masks them in the log, and isolates the build cache by namespace."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Sequence
 

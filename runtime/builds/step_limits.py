@@ -1,7 +1,5 @@
 """Computes the CPU and memory limits for the steps of pipelines and Dockerfile builds."""
 
-from __future__ import annotations
-
 from consensus.model.sizes_and_durations import memory_bytes
 from consensus.store.quota_usage import find_tenant_with_compute_quota
 from consensus.store.state import State

@@ -1,7 +1,5 @@
 """Request logs, statistics, health, commands and files of any container, on this node or on a peer."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 

@@ -5,8 +5,6 @@ Both appear to the caller as an `ExecStream`. The client sends `_InputFrame` fra
 code.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from typing import Any, TypeAlias, TypeVar

@@ -1,7 +1,5 @@
 """Serve container gateway requests (logs, statistics, exec, files) for the containers on this node."""
 
-from __future__ import annotations
-
 import time
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """The client and server sides of streaming a container's log from another node."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from typing import Any

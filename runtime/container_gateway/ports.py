@@ -1,7 +1,5 @@
 """Open TCP connections to this node's containers, including to ports that listen only on their loopback."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress

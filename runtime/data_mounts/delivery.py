@@ -1,7 +1,5 @@
 """Delivers secrets and configs to the containers on this node, and keeps them up to date."""
 
-from __future__ import annotations
-
 import itertools
 import math
 import os

@@ -1,7 +1,5 @@
 """Writes the secret and config files of one container."""
 
-from __future__ import annotations
-
 import errno
 import os
 import secrets

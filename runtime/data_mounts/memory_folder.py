@@ -1,7 +1,5 @@
 """A tmpfs-backed folder for the secrets and configs of containers, which does not survive a reboot."""
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

@@ -3,8 +3,6 @@
 Docker mounts a container's files in order to read any of them, and fails if the source of a mount is missing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path

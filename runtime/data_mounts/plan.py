@@ -8,8 +8,6 @@ files there. Writable files are also mounted individually. An individually mount
 after a rename, the container would still see the old content.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path, PurePosixPath
 

@@ -10,8 +10,6 @@ in-memory folder instead. That file is initialized from the copy, and `save` wri
 The methods block, and raise OSError.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 from collections.abc import Callable, Collection, Iterator

@@ -4,8 +4,6 @@ Each backup schedule has its own archive in its backup target. A *history* is a 
 two replacements of its data, such as restores or rollbacks. A *span* is a restorable time range within a history.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -5,8 +5,6 @@ restores try it first. Other base backups only speed up restores and are skipped
 `DamageMarker`, which removes it from the restorable ranges.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable
 
 import trio

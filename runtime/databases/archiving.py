@@ -4,8 +4,6 @@ This module selects the schedules that receive the WAL, requests their base back
 is late or has a gap.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Hashable
 from functools import partial

@@ -4,8 +4,6 @@ An alert is raised when commits are blocked waiting for a standby, when no synch
 either may happen soon.
 """
 
-from __future__ import annotations
-
 import trio
 
 from consensus import clock

@@ -6,8 +6,6 @@ therefore kept in a separate file, which is included by a path that passes throu
 Only the containers of managed databases have that directory.
 """
 
-from __future__ import annotations
-
 import re
 
 from runtime.tasks.container_spec import MARKER_DIRECTORY

@@ -4,8 +4,6 @@ The directory as the server sees it is compared, file by file, with the director
 any kind and origin, symbolic links and nested subvolumes, all of which a snapshot omits.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import stat

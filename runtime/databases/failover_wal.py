@@ -4,8 +4,6 @@ This is part of a failover. The copy is like a disk after a power cut, and Postg
 wrote both the WAL folder and the data directory, so symbolic links in them are never followed. All functions block.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable

@@ -3,8 +3,6 @@
 They have no network, and the node agent does not manage them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 

@@ -7,8 +7,6 @@ the wrong one: after data loss, a new server starts with an empty database and a
 A *lineage* is the set of histories that descend from one `initdb` through restores and upgrades.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from msgspec import Struct

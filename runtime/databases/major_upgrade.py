@@ -4,8 +4,6 @@ The stages are the check, the conversion and the first start, and each result is
 check is a complete trial conversion of a snapshot, while the app keeps running.
 """
 
-from __future__ import annotations
-
 import math
 
 import structlog

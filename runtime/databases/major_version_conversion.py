@@ -9,8 +9,6 @@ its arguments and files. The load then runs in the same container, in a second s
 without workers.
 """
 
-from __future__ import annotations
-
 import posixpath
 import re
 from collections.abc import AsyncIterator

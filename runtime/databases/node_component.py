@@ -4,8 +4,6 @@ The node supervises the servers that run on it, and receives WAL for the databas
 are no databases, this component stays idle.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Hashable, Iterator
 from functools import partial
 from pathlib import Path

@@ -4,8 +4,6 @@ The API makes these calls to a database's node, and that node makes them to its 
 volume). All calls raise VolumeError.
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 from msgspec import Struct

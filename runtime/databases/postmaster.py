@@ -4,8 +4,6 @@ The working directory of the server's main process, the postmaster, is its data 
 directory, so symbolic links in it are never followed.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import signal

@@ -3,8 +3,6 @@
 This way the daemon needs neither a network path to the server nor a password.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import AsyncIterator

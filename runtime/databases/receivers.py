@@ -11,8 +11,6 @@ policy blocks. It then hands both connections to two `cat` processes, which outl
 `cat` processes exit when the connection closes.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

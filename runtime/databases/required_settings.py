@@ -6,8 +6,6 @@ would apply it without notice, and the server would acknowledge commits with it 
 This module does no I/O. The manual lists the required settings in a table.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Callable, Iterator, Mapping
 

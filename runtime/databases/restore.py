@@ -4,8 +4,6 @@ A *chain* is a base backup with the unbroken WAL that follows it. A *history* is
 life of the data, and a *span* is the time range that a chain can restore.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import heapq
 import math

@@ -4,8 +4,6 @@ These are replication slots, subscriptions' progress and the contents of unlogge
 find out which of them exist.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 

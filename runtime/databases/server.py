@@ -4,8 +4,6 @@ All file access is done by the server itself, so the daemon never follows a path
 raise QueryFailed and SessionLost.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import math

@@ -5,8 +5,6 @@ service's entrypoint, arguments, variables, secrets, configs, user and limits, b
 anything that the live replica uses, so every other writable mount is replaced by a copy of its small files.
 """
 
-from __future__ import annotations
-
 import re
 import secrets
 import stat

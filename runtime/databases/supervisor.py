@@ -5,8 +5,6 @@ maintains its synchronous standby (`SyncReplication`). While the daemon has no u
 `SyncReplicationFallback` runs instead, so that commits do not stay blocked.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial

@@ -12,8 +12,6 @@ standby: end the stream in the Raft log, and only then stop commits from waiting
 The daemons are not on the commit path, so commits continue while the daemon on either node restarts.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Awaitable, Callable, Collection

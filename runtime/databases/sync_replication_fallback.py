@@ -5,8 +5,6 @@ then checks the server's settings or reconnects its WAL receiver. As in that con
 from the cluster state, and only then do commits stop waiting for the standby. Neither step needs a SQL login.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable
 from typing import Literal, Protocol

@@ -4,8 +4,6 @@ A server rewrites its control file before it accepts the first connection. While
 committed anything, so an automatic rollback loses nothing. Once it has changed, only a user may roll back.
 """
 
-from __future__ import annotations
-
 import hashlib
 import posixpath
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Track how long a PostgreSQL server's commits have been waiting for a synchronous standby."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import trio

@@ -4,8 +4,6 @@
 volume backups.
 """
 
-from __future__ import annotations
-
 import hashlib
 import io
 from collections.abc import AsyncIterator, Callable, Iterable

@@ -8,8 +8,6 @@ uploads. One task uploads, one polls for new commits while an upload hangs, and 
 deletes expired objects.
 """
 
-from __future__ import annotations
-
 import hashlib
 import math
 from collections.abc import Awaitable, Callable

@@ -11,8 +11,6 @@ starts with the object's `History`, which identifies one unbroken lineage of the
 WAL positions are hexadecimal, and times are Unix milliseconds. Future versions must still be able to read these names.
 """
 
-from __future__ import annotations
-
 import hashlib
 import math
 import re

@@ -5,8 +5,6 @@ A position is a byte offset into the WAL. This module does no I/O.
 Source: PostgreSQL's documentation, "WAL Internals" and "Timelines".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 

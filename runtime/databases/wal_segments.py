@@ -1,7 +1,5 @@
 """Maps the chunks of a restore chain to PostgreSQL's WAL segment files. This module does no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from runtime.databases.wal_catalog import Chunk

@@ -4,8 +4,6 @@ Each step is a shell function in workbench.sh. It runs in a container of the dat
 database's volume.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager

@@ -4,8 +4,6 @@ Times are Unix seconds and sizes are bytes. CPU is in cores in specs, and in per
 methods raise `runtime.engine.errors.EngineError` or its subclasses.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path

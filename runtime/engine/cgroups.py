@@ -3,8 +3,6 @@
 Sources: Linux admin guide, cgroup-v2, cgroup-v1/memory and cgroup-v1/pids.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Literal
 

@@ -1,7 +1,5 @@
 """Find the foreign architectures that this machine's kernel can emulate (binfmt_misc with qemu-user-static)."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from consensus.model.architecture import normalize_architecture

@@ -1,7 +1,5 @@
 """Read a container's secret environment variables from an in-memory file and merge them into its spec."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 

@@ -24,8 +24,6 @@ If `temporary` is true, the same request may succeed later. Otherwise the spec m
 message is the engine's error text, if there is any.
 """
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 

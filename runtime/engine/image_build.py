@@ -1,7 +1,5 @@
 """The options, requests and log events for building an image from a Dockerfile."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from msgspec import Meta, Struct, field

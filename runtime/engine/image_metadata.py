@@ -1,7 +1,5 @@
 """Read an image's declared volumes, ports and command from its registry, without pulling the image."""
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Iterable, Mapping
 from typing import Any

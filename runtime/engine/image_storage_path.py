@@ -4,8 +4,6 @@ With the containerd image store, that is containerd's own directory, which Docke
 reports. Sources: Docker, libcontainerd/supervisor/remote_daemon.go; containerd-config.toml(5).
 """
 
-from __future__ import annotations
-
 import tomllib
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Notices that Hivemind inserts into a container's log to mark where lines are missing."""
 
-from __future__ import annotations
-
 from runtime.container_access import LogLine
 
 

@@ -3,8 +3,6 @@
 Source: proc_pid_stat(5).
 """
 
-from __future__ import annotations
-
 import os
 from collections import defaultdict
 from collections.abc import Mapping

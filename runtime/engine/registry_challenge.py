@@ -3,8 +3,6 @@
 Sources: RFC 9110, section 11.6.1, and https://distribution.github.io/distribution/spec/auth/token/
 """
 
-from __future__ import annotations
-
 import re
 
 from msgspec import Struct

@@ -8,8 +8,6 @@ an authentication challenge. Credentials go only to the registry and to the toke
 Sources: the OCI distribution specification, and https://distribution.github.io/distribution/spec/auth/token/
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import ipaddress

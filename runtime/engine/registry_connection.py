@@ -1,7 +1,5 @@
 """Connect to an image registry for lookups, with the same TLS trust settings as the container engine."""
 
-from __future__ import annotations
-
 import ipaddress
 import ssl
 from collections.abc import AsyncIterator

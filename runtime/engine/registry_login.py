@@ -4,8 +4,6 @@ Credentials apply to a *place*: a registry host with an optional path prefix, su
 implementations of `RegistryLogins`, nothing here does I/O.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, Protocol
 

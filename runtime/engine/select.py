@@ -1,7 +1,5 @@
 """Open a node's container engine, or select one (Docker or the process engine) for a new node."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Literal
 

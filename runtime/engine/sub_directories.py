@@ -1,7 +1,5 @@
 """Create a volume's subdirectory for a `sub_path` mount. The functions block, so use a worker thread."""
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

@@ -10,8 +10,6 @@ written directly to the cgroup files.
 Sources: runc, "systemd cgroup driver"; Docker, daemon/oci_linux.go (withCgroups); Podman, libpod/runtime_ctr.go.
 """
 
-from __future__ import annotations
-
 import mmap
 import subprocess
 from collections.abc import Callable, Mapping, Sequence

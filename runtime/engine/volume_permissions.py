@@ -1,7 +1,5 @@
 """Set the ownership and permissions of a volume's directory. All functions block: use a worker thread."""
 
-from __future__ import annotations
-
 import os
 import stat
 from contextlib import suppress

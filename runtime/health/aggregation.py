@@ -3,8 +3,6 @@
 Sources: Kubernetes, "Configure Liveness, Readiness and Startup Probes", and "Container Lifecycle Hooks".
 """
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import Iterable

@@ -3,8 +3,6 @@
 https://grpc.io/docs/guides/health-checking
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from urllib.parse import unquote
 

@@ -4,8 +4,6 @@ This gives a readiness signal to containers without checks. The ports come from 
 that it replaces), from the app's declared ports, or from the image's `EXPOSE`. This module does no I/O.
 """
 
-from __future__ import annotations
-
 import posixpath
 import re
 from collections.abc import Sequence

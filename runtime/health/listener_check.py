@@ -1,7 +1,5 @@
 """Poll a container's listening sockets, to learn whether it is a server and its expected ports are open."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import trio

@@ -1,7 +1,5 @@
 """Probe a container's routed or published ports until they accept connections, and then stop probing."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Sequence
 

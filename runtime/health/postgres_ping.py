@@ -5,8 +5,6 @@ A TCP probe is not enough, because the port is also open during recovery.
 Source: PostgreSQL's manual, "Frontend/Backend Protocol", StartupMessage and ErrorResponse.
 """
 
-from __future__ import annotations
-
 import struct
 
 import trio

@@ -1,7 +1,5 @@
 """Turn a running container's health checks and lifecycle actions into probe targets and rules. Does no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """Run the health checks of this node's containers periodically, and store their results."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Run a single health probe or lifecycle action: a command, an HTTP or gRPC request, or a TCP connection."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Mapping
 from functools import cached_property

@@ -1,7 +1,5 @@
 """Read a container's listening sockets and CPU time from /proc."""
 
-from __future__ import annotations
-
 import os
 import socket
 from collections.abc import Iterator, Sequence

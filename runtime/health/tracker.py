@@ -6,8 +6,6 @@ passed. As in AWS's "Health checks for target groups", a new container needs one
 `healthy_threshold` passes.
 """
 
-from __future__ import annotations
-
 from consensus.model.task import Health
 from runtime.health.probe_plan import ProbeRules
 

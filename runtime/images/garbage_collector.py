@@ -1,7 +1,5 @@
 """Garbage-collect unused container images: after a maximum age, or earlier if the disk is getting full."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path

@@ -3,8 +3,6 @@
 If the registry fails, an image can also come from another node or from a backup.
 """
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Awaitable, Callable
 from contextlib import nullcontext, suppress

@@ -1,7 +1,5 @@
 """Fetch an image from another node's engine when its digest can no longer be pulled from the registry."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import suppress
 from typing import Any

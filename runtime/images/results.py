@@ -1,7 +1,5 @@
 """The result types and errors of listing, pulling and removing the images on a node."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 

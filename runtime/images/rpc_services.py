@@ -1,7 +1,5 @@
 """Node-to-node RPC services that let users on any node list, pull and prune this node's images."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 

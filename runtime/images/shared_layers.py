@@ -3,8 +3,6 @@
 An engine stores a shared layer only once, but reports only each image's total size.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 

@@ -9,8 +9,6 @@ the daemon is killed during the build, or the engine fails at its end, the tag t
 before any pull or build uses it.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager, contextmanager

@@ -1,7 +1,5 @@
 """Record on disk which images Hivemind pulled, and when each image was last used."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from pathlib import Path

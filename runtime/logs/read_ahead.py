@@ -3,8 +3,6 @@
 If the buffer fills up, the oldest lines are dropped, and a notice tells the reader how many.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """The record of a removed container whose log its node retains for a while."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from consensus.model.namespace_ownership import Provenance

@@ -4,8 +4,6 @@ If the log's files are on this machine, they are retained as hard links, which i
 must be read from the engine. That is slower, so in that case only the end of a failed task's log is retained.
 """
 
-from __future__ import annotations
-
 import os
 import secrets
 import shutil

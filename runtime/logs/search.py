@@ -3,8 +3,6 @@
 Only fixed strings are supported. Every search is then equally fast, so no search can tie up the node.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 
 from runtime.container_access import LogLines, LogSearch

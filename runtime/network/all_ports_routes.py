@@ -4,8 +4,6 @@ Only the kernel can serve these routes; the userspace proxy cannot. The ports th
 routes, which take precedence.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from msgspec.structs import replace

@@ -3,8 +3,6 @@
 It implements the balancing strategies, session affinity, preference for local backends, and circuit breaking.
 """
 
-from __future__ import annotations
-
 import hashlib
 import math
 from collections import OrderedDict

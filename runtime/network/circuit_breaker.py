@@ -1,7 +1,5 @@
 """A circuit breaker for the load balancer: skip a backend for a while after failed connections. Does no I/O."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 AVOID_S = 5.0

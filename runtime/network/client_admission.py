@@ -1,7 +1,5 @@
 """Decide whether the daemon's listeners may serve a client of a published port. See `port_restrictions`."""
 
-from __future__ import annotations
-
 import ipaddress
 
 import structlog

@@ -1,7 +1,5 @@
 """Run a long computation, written as a generator of steps, without blocking the event loop."""
 
-from __future__ import annotations
-
 import time
 from contextlib import closing
 from typing import TypeVar

@@ -5,8 +5,6 @@ that its own copy of the cluster state places on it, so a peer cannot make it co
 one status byte. After that, the stream carries the connection's bytes or, for UDP, length-prefixed datagrams.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from typing import Any

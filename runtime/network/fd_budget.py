@@ -1,7 +1,5 @@
 """A budget that limits how many of the daemon's file descriptors the published ports may use."""
 
-from __future__ import annotations
-
 import errno
 import resource
 

@@ -4,8 +4,6 @@ Every node listens on them at all times, so the node that takes over an address 
 quorum.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Awaitable, Callable, Collection
 from functools import partial

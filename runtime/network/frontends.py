@@ -3,8 +3,6 @@
 A frontend is a published host port, a port of a service's virtual IP address, or a group of either.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from consensus.model.published_port import PublishedPort

@@ -1,7 +1,5 @@
 """Read from /proc which ports this machine's programs listen on. All functions raise OSError."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

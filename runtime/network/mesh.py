@@ -9,8 +9,6 @@ A port published on all addresses has a second listener for IPv6, at `ALL_IPV6`.
 reported separately, so that IPv4 works on a machine where IPv6 does not.
 """
 
-from __future__ import annotations
-
 import errno
 import ipaddress
 import random

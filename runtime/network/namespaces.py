@@ -1,7 +1,5 @@
 """Open sockets inside the network namespace of another process, or inside a new namespace."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import threading

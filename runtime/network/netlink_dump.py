@@ -1,7 +1,5 @@
 """Send netlink dump requests, which list all kernel objects of one kind (netlink(7), NLM_F_DUMP)."""
 
-from __future__ import annotations
-
 import os
 import socket
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Encode and decode netlink messages and their attributes (netlink(7)). Does no I/O."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from typing import Any

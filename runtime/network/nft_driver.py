@@ -5,8 +5,6 @@ driver checks them regularly, and replaces them entirely if chains, rules or ele
 depend on the rules start only while the rules are loaded and a probe has shown that they take effect.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping, Set
 from itertools import islice

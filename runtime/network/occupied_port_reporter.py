@@ -4,8 +4,6 @@ A published port that cannot be opened is reported at once (`Mesh.taken_for_good
 found by a periodic scan of /proc/net, so that an app publishing one of them later is placed elsewhere.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from heapq import nsmallest

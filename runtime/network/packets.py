@@ -1,7 +1,5 @@
 """Encode IP packets for raw sockets. Does no I/O."""
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 import struct

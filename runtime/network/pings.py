@@ -1,7 +1,5 @@
 """Check whether other machines are up with ICMP echo (RFC 792, 4443), which works without their daemon."""
 
-from __future__ import annotations
-
 import secrets
 import socket
 import struct

@@ -4,8 +4,6 @@ The kernel checks the packets that it forwards (`nft/isolation`, `nft/policy_rul
 connection appears to come from the node itself. This module does no I/O.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterable, Sequence
 

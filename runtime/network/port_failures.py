@@ -1,7 +1,5 @@
 """Report the published ports that this node cannot open, with their app and the reason, as a node condition."""
 
-from __future__ import annotations
-
 import errno
 import os
 from bisect import bisect_left, insort

@@ -3,8 +3,6 @@
 All ports in the group share one balancer, so that session affinity holds across them.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

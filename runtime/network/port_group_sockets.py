@@ -4,8 +4,6 @@ A task for each of 10,000 sockets would take a hundred MB, and starting or cance
 Sockets belong to ports, not to groups, so they stay open while a deployment splits or extends a range.
 """
 
-from __future__ import annotations
-
 import errno
 import select
 import socket

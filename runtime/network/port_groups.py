@@ -3,8 +3,6 @@
 Each group has its own balancer and proxy, and one `GroupSockets` manages the sockets of all groups.
 """
 
-from __future__ import annotations
-
 import errno
 import socket
 from collections.abc import Callable, Iterable

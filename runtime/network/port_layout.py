@@ -5,8 +5,6 @@ such as a range, are merged into one `PortGroup`, so that all later work is done
 port. This module does no I/O.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from msgspec import Struct

@@ -6,8 +6,6 @@ without the mark. A flush deletes the marking rules together with the restrictio
 are back.
 """
 
-from __future__ import annotations
-
 import structlog
 import trio
 

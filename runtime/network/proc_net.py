@@ -4,8 +4,6 @@ Layout: linux/Documentation/networking/proc_net_tcp.rst. Those files list listen
 parsing stops at the first socket in another state.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Callable, Iterable, Iterator
 

@@ -3,8 +3,6 @@
 Source: haproxy.org, proxy-protocol.txt §2.2.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import struct
 

@@ -4,8 +4,6 @@ A route lists the backends of one frontend (a published port or a port of a virt
 I/O.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import chain
 

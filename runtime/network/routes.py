@@ -3,8 +3,6 @@
 A frontend is a published port or a port of the service's virtual IP address.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Enlarge a TCP socket's limit on unsent data, so that the link stays full while the event loop is busy."""
 
-from __future__ import annotations
-
 import socket
 
 import trio

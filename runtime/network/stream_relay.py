@@ -3,8 +3,6 @@
 A half-close is passed on. At most one chunk per direction is buffered, so a slow reader slows its sender down.
 """
 
-from __future__ import annotations
-
 from typing import Protocol
 
 import trio

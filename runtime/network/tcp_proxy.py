@@ -1,7 +1,5 @@
 """The userspace TCP proxy for one published or virtual port: accept, pick a backend, and copy the bytes."""
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 import struct

@@ -3,8 +3,6 @@
 A client keeps its backend until that backend leaves the route or the client goes idle.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import cast

@@ -1,7 +1,5 @@
 """Relay UDP datagrams to a backend: over a socket on this node, or framed in a peer stream to another node."""
 
-from __future__ import annotations
-
 import struct
 from typing import Protocol
 

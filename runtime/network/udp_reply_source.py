@@ -4,8 +4,6 @@ Otherwise the kernel chooses the source address from the route to the client, wh
 bridge's address. Clients drop a reply that comes from another address. See IP_PKTINFO in ip(7), and RFC 3542 §6.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterable
 

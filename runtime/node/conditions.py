@@ -1,7 +1,5 @@
 """Node conditions: current problems such as a full disk, which are reported to the cluster when they change."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 

@@ -3,8 +3,6 @@
 Source: the specification of CDI, version 0.8. Only the names and the device files are read; the engine does the rest.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Detects when the disk of the node's data directory, or a disk of its container engine, is full."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from pathlib import Path

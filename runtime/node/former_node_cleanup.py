@@ -4,8 +4,6 @@ A machine whose data directory was emptied joins as a new node. The old node's c
 cluster has replaced them, so a database, for example, would run twice.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Awaitable, Callable
 

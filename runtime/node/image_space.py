@@ -1,7 +1,5 @@
 """Computes how much of a disk images must leave free, from the setting `images.min_free`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from consensus.model.image_pruning_settings import ImageSettings

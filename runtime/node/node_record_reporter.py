@@ -1,7 +1,5 @@
 """Reports facts about this node to the cluster whenever the cluster's record of the node differs from them."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 import trio

@@ -7,8 +7,6 @@ Sources: Linux, Documentation/ABI/testing/dev-kmsg and mm/oom_kill.c; admin guid
 cgroup-v1/memory ("OOM Control").
 """
 
-from __future__ import annotations
-
 import os
 import re
 import time

@@ -1,7 +1,5 @@
 """One sample of a node's CPU, memory and disk usage. Samples are gossiped to all nodes and kept as history."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 

@@ -1,7 +1,5 @@
 """Samples the node's load and its CPU, memory and disk usage, for gossip and a short local history."""
 
-from __future__ import annotations
-
 import math
 import os
 import time

@@ -1,7 +1,5 @@
 """Checks whether a time service, such as chrony or systemd-timesyncd, synchronises this machine's clock."""
 
-from __future__ import annotations
-
 import ctypes
 
 from runtime.system_calls import load_libc

@@ -3,8 +3,6 @@
 `hivemind.peer` implements these protocols; tests have their own implementations.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
 from typing import Any, Protocol

@@ -1,7 +1,5 @@
 """Stream archives of any size between nodes in chunks, and declare download and upload services."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from typing import Any, TypeAlias, TypeVar

@@ -20,8 +20,6 @@
         └── IdentityBroken
 """
 
-from __future__ import annotations
-
 
 class PeerError(Exception):
     """The base of all errors of the peer channel."""

@@ -1,7 +1,5 @@
 """Message framing on a byte stream between nodes: a 4-byte big-endian length, followed by a msgpack value."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -3,8 +3,6 @@
 Errors cross the network as codes, and are raised again as exceptions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any, TypeVar

@@ -4,8 +4,6 @@ A module declares its `Service` next to the code that does the work, and registe
 operation whose input or output is a stream is a `StreamingService`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
 from functools import partial

@@ -1,7 +1,5 @@
 """Manage the cache volumes that persist between a pipeline's runs: name them, limit their size and delete them."""
 
-from __future__ import annotations
-
 import hashlib
 import shlex
 from collections.abc import Sequence

@@ -8,8 +8,6 @@ Submodule and LFS URLs come from the repository's own files. So they must pass t
 and get the repository's credentials only if they are on the same server.
 """
 
-from __future__ import annotations
-
 import base64
 import os
 import re

@@ -1,7 +1,5 @@
 """Run a pipeline's command steps, each in its own container, in a shared workspace directory."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import trio

@@ -4,8 +4,6 @@ The machine's own SSH settings, keys and agent are not used. The key is held in 
 memory, so not even a crash leaves it behind.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -3,8 +3,6 @@
 This defines the process's input, the markers in its output, and its exit codes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """The last step of a pipeline run: deploying its image, or deploying its stack."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 from typing import Protocol

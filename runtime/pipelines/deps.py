@@ -1,7 +1,5 @@
 """The dependencies that all pipeline runs on a node share, and helpers that open a pipeline's repository."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from pathlib import Path
 from typing import Protocol

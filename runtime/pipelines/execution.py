@@ -3,8 +3,6 @@
 The first step that fails ends the run.
 """
 
-from __future__ import annotations
-
 import shutil
 import tarfile
 from collections.abc import AsyncIterator

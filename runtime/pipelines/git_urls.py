@@ -3,8 +3,6 @@
 Sources: git-clone(1), "Git URLs"; gitmodules(5); the page "Server Discovery" of Git LFS.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 from urllib.parse import urljoin, urlsplit

@@ -4,8 +4,6 @@ The format has no standard, so this reads ``testcase`` elements wherever they oc
 also write control characters, such as terminal colours, which XML does not allow; these are stripped.
 """
 
-from __future__ import annotations
-
 import codecs
 import re
 from collections.abc import Callable, Iterable

@@ -5,8 +5,6 @@ The git-lfs program is not used, because it connects to any address that the rep
 Sources: the pages "Specification", "Batch API" and "Basic Transfer API" of Git LFS.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 import shutil

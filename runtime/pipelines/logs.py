@@ -1,7 +1,5 @@
 """Stores the logs of the pipeline runs that this node has executed, one file per run."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection
 from pathlib import Path

@@ -5,8 +5,6 @@ Does no I/O.
 Sources: "Create a commit status" (GitHub), "repoCreateStatus" (Gitea, Forgejo), "Set commit pipeline status" (GitLab).
 """
 
-from __future__ import annotations
-
 import json
 
 from msgspec import Struct

@@ -4,8 +4,6 @@ Sources: GitHub's "Best practices for using the REST API" and "Rate limits for t
 `app/services/ci/create_commit_status_service.rb`.
 """
 
-from __future__ import annotations
-
 from email.utils import parsedate_to_datetime
 
 import httpx2

@@ -4,8 +4,6 @@ The replicated state holds a notice (a pending notification) for each server tha
 The node that executes the run sends the notice. If that node is not ready, another node sends it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 import structlog

@@ -5,8 +5,6 @@ same repository at once if one of them has not yet seen a change in the set of n
 run.
 """
 
-from __future__ import annotations
-
 import math
 import shutil
 import zlib

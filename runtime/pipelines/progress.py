@@ -1,7 +1,5 @@
 """Tracks one attempt of a pipeline run: records its step, writes its log, and reports to the cluster."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Sequence
 

@@ -4,8 +4,6 @@ After a restart, the daemon starts these runs again from the beginning. A run th
 another node is stopped on this node.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Awaitable, Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """Runs the subprocess that deploys a stack for a pipeline, and copies its output to the run's log."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Awaitable, Callable, Sequence
 

@@ -1,7 +1,5 @@
 """Provides secrets to a pipeline step, as environment variables or as in-memory files that it mounts."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path

@@ -4,8 +4,6 @@ The files come from a repository and from containers, so they are never opened b
 could point outside the workspace.
 """
 
-from __future__ import annotations
-
 import copy
 import io
 import posixpath

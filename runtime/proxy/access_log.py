@@ -1,7 +1,5 @@
 """The access log of this node's proxy: a current and a rotated file, with one JSON line per request."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Iterator

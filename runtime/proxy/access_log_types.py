@@ -1,7 +1,5 @@
 """Types for querying a node's access log of HTTP requests to app domains."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 

@@ -6,8 +6,6 @@ and Traefik. Does no I/O.
 Source: Apache Portable Runtime, `crypto/apr_md5.c`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from runtime.proxy.htpasswd import User

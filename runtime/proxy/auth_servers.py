@@ -4,8 +4,6 @@ HAProxy connects from the node itself, so networks, tenants and network policies
 given only replicas that the app's own containers may connect to, and never an address supplied by a user. Does no I/O.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec import Struct

@@ -3,8 +3,6 @@
 Such requests, as sent by `git push`, are measured while they arrive. Does no I/O.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 FILE = "body_limit.lua"

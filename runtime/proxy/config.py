@@ -10,8 +10,6 @@ requests.
 Sources: configuration manual of HAProxy 2.6, §2.2 (quoting), §4.2 and §7.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

@@ -3,8 +3,6 @@
 With thousands of routes this would block the event loop for too long, so it runs in a worker thread.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path

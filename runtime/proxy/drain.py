@@ -7,8 +7,6 @@ The last replica of a database also waits for the requests of the apps that depe
 requests to those apps meanwhile.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable
 

@@ -4,8 +4,6 @@ Added and removed replicas, weights and renewed certificates are applied at runt
 interrupts no request. HAProxy outlives the daemon, and the next daemon adopts the running process.
 """
 
-from __future__ import annotations
-
 import errno
 import json
 import math

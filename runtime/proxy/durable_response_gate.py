@@ -8,8 +8,6 @@ proxy    NAMESPACE AGE        the milliseconds since the request was sent to the
 daemon   confirmed | failed   if neither arrives, the script asks again
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections import Counter

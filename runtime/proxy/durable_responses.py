@@ -9,8 +9,6 @@ abort. A filter slows every request of its backend, so writes use a separate cop
 `gate` implements the daemon's side.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 

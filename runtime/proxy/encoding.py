@@ -4,8 +4,6 @@ Every function raises `Unencodable` for a value that HAProxy would read as somet
 Source: configuration manual of HAProxy 2.6, §2.2 (quoting) and §8.2.4 (formats).
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 

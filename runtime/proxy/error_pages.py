@@ -4,8 +4,6 @@ Only errors that the proxy generates get a page. A replica's errors pass through
 parse them.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable, Iterator
 from pathlib import Path

@@ -7,8 +7,6 @@ request passes only if the script has set a variable, so any error denies it.
 Sources: the ForwardAuth middleware of Traefik 3.7, and the template of ingress-nginx.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable, Iterator
 from pathlib import Path

@@ -4,8 +4,6 @@ The headers match those of Traefik 3.7. Like Traefik, the rules also remove spel
 WSGI treat both spellings as the same name.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from runtime.proxy.encoding import quote_word

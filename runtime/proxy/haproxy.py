@@ -4,8 +4,6 @@ A reload starts new workers, which inherit the open sockets, and lets the old wo
 re-executes the binary, so a newly installed version takes over. Source: management manual of HAProxy 2.6, §4 and §9.4.
 """
 
-from __future__ import annotations
-
 import grp
 import os
 import pwd

@@ -3,8 +3,6 @@
 Does no I/O. All functions raise Unencodable for values that cannot be written safely.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from consensus.model.route_headers import Cors, RouteHeaders

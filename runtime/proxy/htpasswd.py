@@ -1,7 +1,5 @@
 """Parses password files in the format of Apache's `htpasswd`. Does no I/O."""
 
-from __future__ import annotations
-
 import re
 
 from msgspec import Struct

@@ -4,8 +4,6 @@ A removed replica gets no new requests, and finishes those in progress. Its serv
 connections. This module does no I/O. Source: management manual of HAProxy 2.6, §9.3.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 
 from runtime.proxy import request_holding

@@ -4,8 +4,6 @@
 each group's members and of revoked tokens, which are updated while HAProxy runs. This module does no I/O.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path

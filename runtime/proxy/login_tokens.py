@@ -9,8 +9,6 @@ Each token ends with a dot and the HMAC of ``KIND|HOST|FIELDS``; for a ticket, H
 random browser cookie, so a code is useless in any other browser. Times are Unix times in whole seconds.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import hmac

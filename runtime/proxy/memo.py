@@ -1,7 +1,5 @@
 """Caches proxy configuration per route target, so that adding a route does not recompute all the others."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Set
 from typing import Any, TypeVar, TypeVarTuple

@@ -6,8 +6,6 @@ here are based on the number of remaining workers, and on whether each connectio
 have changed.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Set

@@ -13,8 +13,6 @@ guarded path, the rules compare three interpretations:
 Paths whose meaning depends on the order of these steps are rejected. This module does no I/O.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from pathlib import Path

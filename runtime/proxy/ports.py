@@ -1,7 +1,5 @@
 """Determines the proxy's listen addresses, and checks whether its ports are free on them."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterable
 from pathlib import Path

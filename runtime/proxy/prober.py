@@ -3,8 +3,6 @@
 All domains share a few connections, because a TLS handshake costs as much as twenty requests.
 """
 
-from __future__ import annotations
-
 import socket
 import ssl
 from collections import deque

@@ -5,8 +5,6 @@ bucket with the generic cell rate algorithm (GCRA): the table stores the time at
 again. Table values have 32 bits, so times are in ticks, modulo 2³².
 """
 
-from __future__ import annotations
-
 import hashlib
 import math
 from collections.abc import Iterator

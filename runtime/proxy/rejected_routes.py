@@ -1,7 +1,5 @@
 """Finds the routes that make HAProxy reject a configuration, and formats route problems for users."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 
 from runtime.proxy.route_targets import RouteTarget

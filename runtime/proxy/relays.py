@@ -1,7 +1,5 @@
 """Unix sockets through which HAProxy reaches this node's API, and replicas outside the overlay network."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import pwd

@@ -11,8 +11,6 @@ workers reject commands that change servers.
 This module does no I/O.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator, Mapping
 from pathlib import Path

@@ -4,8 +4,6 @@ Each worker counts separately and loses its counts when it exits, so the totals 
 manual of HAProxy 2.6, §9.1.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from operator import itemgetter

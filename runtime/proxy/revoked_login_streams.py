@@ -4,8 +4,6 @@ HAProxy checks a login only at the start of a request. It records each open requ
 compares with the current group members and revoked tokens. Source: management manual of HAProxy 2.6, §9.3.
 """
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Mapping

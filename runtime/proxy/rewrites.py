@@ -6,8 +6,6 @@ path, as in Traefik, and a request is rejected if it attempts path traversal or 
 Does no I/O. All functions raise Unencodable for values that cannot be written safely.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from urllib.parse import quote, unquote

@@ -5,8 +5,6 @@ may not be the probed one. A failure counts as persistent after about half a min
 takes.
 """
 
-from __future__ import annotations
-
 from collections import deque
 
 from msgspec import Struct

@@ -4,8 +4,6 @@ The observer reads the proxy's response counters, and also probes each route per
 visitors are monitored too. While a project is being deployed, it does both every second.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from functools import partial

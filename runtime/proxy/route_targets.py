@@ -1,7 +1,5 @@
 """Computes the proxy's route targets: each route that this node serves, with its replicas. Does no I/O."""
 
-from __future__ import annotations
-
 import enum
 import hashlib
 from collections.abc import Collection, Iterable, Sequence, Set

@@ -1,7 +1,5 @@
 """Waits until the proxies on all nodes have applied the current cluster state, including any reload."""
 
-from __future__ import annotations
-
 import structlog
 import trio
 

@@ -14,8 +14,6 @@ class which ones it will ever call.
 Does no I/O.
 """
 
-from __future__ import annotations
-
 FILE = "cut_responses.lua"
 RULES = (
     "filter lua.cut_responses",

@@ -3,8 +3,6 @@
 All functions raise ProxyError if HAProxy does not respond. Source: management manual of HAProxy 2.6, §9.1 and §9.3.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Finds the nodes that store a given blob of the cluster's registry. Does no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from msgspec import Struct

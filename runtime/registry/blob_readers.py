@@ -1,7 +1,5 @@
 """Readers for registry blobs, from this node's disk or from other nodes."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Sequence
 from typing import Any, BinaryIO
 

@@ -6,8 +6,6 @@ with its final name is therefore always complete.
 All methods except `Upload.discard` block, so run them in threads.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import secrets

@@ -4,8 +4,6 @@ Copying the blob afterwards would double the time: an engine compresses all laye
 finish at about the same time.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from functools import partial

@@ -3,8 +3,6 @@
 Allocating a new buffer for each block of data, or making one more copy, would cost as much CPU as hashing the data.
 """
 
-from __future__ import annotations
-
 import mmap
 
 from runtime.engine.docker_api.chunked_body import SIZE_LINE_BYTES, ChunkError, parse_chunk_size

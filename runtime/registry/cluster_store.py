@@ -1,7 +1,5 @@
 """Cluster-wide storage for the registry: reads blobs from any node, and stores new images on two nodes."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
 from contextlib import asynccontextmanager, suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """Blob digests and blob errors for the image registry. Offline commands also use them, on any platform."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 

@@ -4,8 +4,6 @@ Source: OCI distribution specification 1.1. This API does not support deletion: 
 rm``, and unused blobs are garbage-collected.
 """
 
-from __future__ import annotations
-
 import re
 import secrets
 from collections.abc import AsyncIterator

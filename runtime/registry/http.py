@@ -3,8 +3,6 @@
 It keeps only one chunk of a body in memory at a time.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack

@@ -4,8 +4,6 @@ The daemon has its own credentials, which grant access to all images. Users log 
 permissions.
 """
 
-from __future__ import annotations
-
 import base64
 import ipaddress
 import secrets

@@ -1,7 +1,5 @@
 """Background maintenance of the image registry: keeps each image on two nodes, and collects garbage."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable
 
 import structlog

@@ -3,8 +3,6 @@
 A holder is a node that is recorded as storing an image. This module does no I/O.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Collection, Iterable, Iterator
 

@@ -3,8 +3,6 @@
 Sources: OCI image specification, "Image Manifest" and "Image Index"; Docker's image manifest, version 2, schema 2.
 """
 
-from __future__ import annotations
-
 import msgspec
 from msgspec import Struct, field
 

@@ -1,7 +1,5 @@
 """Request and response types for the cluster's image registry, independent of the HTTP server."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import AbstractAsyncContextManager
 from typing import Any

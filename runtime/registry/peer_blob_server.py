@@ -1,7 +1,5 @@
 """Peer services through which other nodes read and write this node's registry blobs."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Any, BinaryIO
 

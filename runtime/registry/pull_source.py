@@ -1,7 +1,5 @@
 """Tells this node's container engine where to pull images that are stored in the cluster's registry."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from consensus.model.image import pinned

@@ -6,8 +6,6 @@ Source: the reference grammar of the distribution project. A path component cons
 separated by ``.``, ``_``, ``__`` or any number of dashes.
 """
 
-from __future__ import annotations
-
 import re
 
 from consensus.model.cluster_image import tagged

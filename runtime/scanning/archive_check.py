@@ -4,8 +4,6 @@ Docker's containerd store does not download a layer whose files it already has i
 the image without that layer (moby/moby#49784).
 """
 
-from __future__ import annotations
-
 import tarfile
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The request and report types of image vulnerability scans."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from consensus.model.image_scan import ImageScan, PackageVulnerability

@@ -1,7 +1,5 @@
 """Runs vulnerability scans of images on this node, both for users and for the cluster's automatic scans."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager

@@ -4,8 +4,6 @@ An image's packages never change, and matching a cached list against a newer vul
 of a second.
 """
 
-from __future__ import annotations
-
 import os
 import zlib
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Parses Trivy's JSON reports (``--format json``). Does no I/O."""
 
-from __future__ import annotations
-
 import msgspec
 from msgspec import Struct, field
 

@@ -3,8 +3,6 @@
 An image is scanned if it has no result yet, and again after each update of the vulnerability database.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 
 import structlog

@@ -1,7 +1,5 @@
 """Sandboxes the Trivy scanner by dropping the daemon's privileges and removing network access."""
 
-from __future__ import annotations
-
 import os
 import pwd
 import shutil

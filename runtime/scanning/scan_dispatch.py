@@ -1,7 +1,5 @@
 """Sends a vulnerability scan to a node that has Trivy: this node if possible, otherwise a peer."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from typing import Any

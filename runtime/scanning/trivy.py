@@ -4,8 +4,6 @@ Trivy parses untrusted images. It therefore runs as `nobody` if the daemon is ro
 time and memory limits, and at low priority. Only database downloads have network access.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import tempfile

@@ -1,7 +1,5 @@
 """Builds the temporary cache directory through which one run of Trivy finds this node's databases."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Trivy's databases on this node: the vulnerabilities, and the index that identifies Java archives."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

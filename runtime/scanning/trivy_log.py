@@ -5,8 +5,6 @@ Only the debug log names the Java archives that Trivy omits from a report.
 Sources: Trivy's pkg/dependency/parser/java/jar/parse.go and pkg/parallel/walk.go.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Stores backups in a directory of this node, with a subdirectory for each schedule."""
 
-from __future__ import annotations
-
 import errno
 import os
 import secrets

@@ -1,7 +1,5 @@
 """Backup locations: a directory or an S3 bucket prefix, whose subfolders are opened as backup stores."""
 
-from __future__ import annotations
-
 import os
 from abc import ABC, abstractmethod
 from pathlib import Path

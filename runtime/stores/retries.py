@@ -1,7 +1,5 @@
 """The retry policy for transient backup store errors: retry for minutes, unless a caller is waiting."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -4,8 +4,6 @@ botocore has no setting for this. Rewriting the URL would also change the name t
 custom connection classes instead. They keep the host name, but open their socket to the validated address.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Awaitable, Callable, Sequence
 from ipaddress import IPv4Address, IPv6Address

@@ -3,8 +3,6 @@
 botocore runs in worker threads. It is imported lazily on first use, because the import takes 0.3 s and 40 MiB.
 """
 
-from __future__ import annotations
-
 import copy
 import hashlib
 import io

@@ -1,7 +1,5 @@
 """The interface of backup stores. A backup appears in a store only when it is complete."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, aclosing
 from typing import Protocol

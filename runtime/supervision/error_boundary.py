@@ -5,8 +5,6 @@ which tasks and worker threads inherit. Outside any component, as in a unit test
 error is raised instead.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar

@@ -1,7 +1,5 @@
 """Tracks which of the daemon's components, and which of their work units, currently have unexpected errors."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from contextlib import suppress

@@ -5,8 +5,6 @@ for `PERSISTENT_AFTER_S`, the node raises an alert. A problem expires when it is
 leaves none behind.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from contextvars import ContextVar

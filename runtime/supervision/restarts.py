@@ -1,7 +1,5 @@
 """Restarts long-running work, with backoff, after an unexpected error."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any
 

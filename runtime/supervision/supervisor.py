@@ -1,7 +1,5 @@
 """Starts the daemon's components, and restarts each one after an unexpected error."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable
 from inspect import signature
 

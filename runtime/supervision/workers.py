@@ -1,7 +1,5 @@
 """Runs one supervised background task for each key of a changing set."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Hashable, Mapping
 from typing import TypeVar
 

@@ -1,7 +1,5 @@
 """Derives a container's exit reason and run time from its last known state."""
 
-from __future__ import annotations
-
 from runtime.engine.base import ContainerState
 
 

@@ -11,8 +11,6 @@ network survives their restarts. If the holder itself restarts, it has a new nam
 started again in the same order.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Protocol
 

@@ -1,7 +1,5 @@
 """Translates a task and its app or job spec into the container engine's spec. Does no I/O."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from typing import cast

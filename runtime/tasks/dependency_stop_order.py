@@ -5,8 +5,6 @@ leader orders the stops. The leader does so by keeping their replicas in the des
 deleted app, because a new app with the same name would adopt those replicas.
 """
 
-from __future__ import annotations
-
 import structlog
 import trio
 

@@ -1,7 +1,5 @@
 """Executes task operations (pull, create, start, stop, remove) on the container engine, with bounded concurrency."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Any, NoReturn

@@ -1,7 +1,5 @@
 """Decides which health checks run for a container, and which hook runs before it is stopped. Does no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from msgspec import Struct

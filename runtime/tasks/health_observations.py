@@ -1,7 +1,5 @@
 """Combines a container's health checks with passive observations, such as closed ports and crash loops."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus.model.app_spec import AppSpec

@@ -6,8 +6,6 @@ the task's state only moves forward; returning to an earlier state starts a new 
 report therefore satisfies `TaskStatus.follows`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, assert_never
 

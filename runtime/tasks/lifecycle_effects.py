@@ -3,8 +3,6 @@
 Engine operations are numbered, and a task has at most one in progress.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from consensus.model.app_spec import AppSpec

@@ -1,7 +1,5 @@
 """The input events of a task's lifecycle, the state machine that manages the task's container."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from msgspec import Struct

@@ -4,8 +4,6 @@ Such a server normally refuses to start. But since version 18 the official image
 version, so it could instead silently start with an empty directory next to the existing data.
 """
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Iterator
 from contextlib import suppress

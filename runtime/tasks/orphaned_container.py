@@ -1,7 +1,5 @@
 """Identifies containers whose tasks the cluster no longer knows, for example after the node was unreachable."""
 
-from __future__ import annotations
-
 from consensus.model.task import Task
 from runtime import labels
 from runtime.engine.base import ContainerState

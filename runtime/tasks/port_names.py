@@ -3,8 +3,6 @@
 For example, ``port: metrics`` refers to the port with that name in the spec's `ports`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import TypeVar
 

@@ -1,7 +1,5 @@
 """Runs replicas with several containers: holds back each start and stop until it is that container's turn."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 import structlog

@@ -5,8 +5,6 @@ mode. Only the restart is delayed: the container is marked unhealthy immediately
 alert and fails an update.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus.model.anonymous_volume import persists_image_volume_paths

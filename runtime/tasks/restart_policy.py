@@ -1,7 +1,5 @@
 """Applies the restart policy: decides whether and when an exited container is restarted."""
 
-from __future__ import annotations
-
 from collections import deque
 
 from consensus.model.restart_policy import RestartPolicy

@@ -4,8 +4,6 @@ See "Discovering services" in the Kubernetes documentation. The variables with `
 links.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

@@ -4,8 +4,6 @@ The holder is a pause container that owns the replica's network namespace. Each 
 that works for main containers also works for these.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from msgspec.structs import replace

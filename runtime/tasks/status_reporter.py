@@ -1,7 +1,5 @@
 """Reports task status changes to the cluster in batches, sending only the latest status of each task."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping
 

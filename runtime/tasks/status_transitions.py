@@ -1,7 +1,5 @@
 """Pure functions that update a task's status when its container starts, exits or is removed."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from msgspec.structs import replace

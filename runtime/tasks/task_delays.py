@@ -3,8 +3,6 @@
 Times may come from any monotonic clock.
 """
 
-from __future__ import annotations
-
 from runtime.backoff import Backoff
 
 RETRY_FIRST_S = 0.1

@@ -1,7 +1,5 @@
 """Drives the state machines of this node's tasks: feeds them inputs and performs the effects they return."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable, Iterator
 from typing import assert_never

@@ -3,8 +3,6 @@
 Sources: Linux admin guide, cgroup-v2 and cgroup-v1/memory; proc_pid_net(5).
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Read the machine's cumulative CPU, memory and network usage. Source: proc_stat(5), proc_meminfo(5)."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import psutil

@@ -1,7 +1,5 @@
 """Periodically sample the resource usage of this node and its containers, and save the history in a file."""
 
-from __future__ import annotations
-
 import itertools
 import time
 import zlib

@@ -1,7 +1,5 @@
 """A compact time series of one container's resource usage, or of one app's requests. Does no I/O."""
 
-from __future__ import annotations
-
 import math
 from array import array
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """An in-memory, size-bounded store for the usage history of a node and its containers. Does no I/O."""
 
-from __future__ import annotations
-
 import math
 from array import array
 from collections.abc import Callable, Collection, Iterable, Mapping

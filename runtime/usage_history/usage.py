@@ -3,8 +3,6 @@
 Each node keeps the last few hours of metrics for its own containers.
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 from msgspec import Struct

@@ -5,8 +5,6 @@ A copy is a volume's data on one node. Data is deleted only when the cluster sta
 copy is reported, and retained until a user decides.
 """
 
-from __future__ import annotations
-
 import os
 from collections import Counter
 from collections.abc import Mapping

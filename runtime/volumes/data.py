@@ -4,8 +4,6 @@ Volumes in the btrfs storage pool are copied and read through snapshots. Other v
 live copy is the data that containers mount; a node may also retain older copies.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import secrets

@@ -1,7 +1,5 @@
 """Translates disk and archive errors into volume errors."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -4,8 +4,6 @@ Containers can place symlinks anywhere. Each path component is therefore opened 
 no symlink is followed, even if it stays within the volume.
 """
 
-from __future__ import annotations
-
 import errno
 import heapq
 import os

@@ -5,8 +5,6 @@ size, and its unused part as free. A volume in the btrfs storage pool reports th
 of its size limit if that is less.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection, Mapping
 from pathlib import Path

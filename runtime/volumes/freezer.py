@@ -6,8 +6,6 @@ next daemon calls `thaw_abandoned`. A freeze in progress holds a shared lock on 
 so that it is never taken for an abandoned one.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import subprocess

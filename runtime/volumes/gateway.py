@@ -1,7 +1,5 @@
 """Provides access to volume data on any node: directly on this node, and through peer services on others."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import aclosing, asynccontextmanager
 

@@ -4,8 +4,6 @@ A copy is a volume's data on one node. It is either live (mounted by containers)
 discarded (to be deleted).
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 
 from msgspec import Struct

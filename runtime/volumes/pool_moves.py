@@ -6,8 +6,6 @@ live until the cluster accepts `FinishHandover`, so after a failure or crash at 
 them.
 """
 
-from __future__ import annotations
-
 import errno
 import secrets
 from collections.abc import Awaitable, Callable, Sequence

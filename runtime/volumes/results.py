@@ -13,8 +13,6 @@ VolumeError
 └── BackupStoreFailed    the store for scheduled backups does not respond, or rejects the request
 """
 
-from __future__ import annotations
-
 from typing import ClassVar, Literal
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """Measures the size of volume data. The functions block, so call them in a worker thread."""
 
-from __future__ import annotations
-
 import os
 import stat
 import time

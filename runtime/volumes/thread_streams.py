@@ -1,7 +1,5 @@
 """Adapters that pass byte streams between the event loop and worker threads."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Iterator
 from contextlib import asynccontextmanager

@@ -4,8 +4,6 @@ The project has a web server and a store, both with health checks. The store has
 them. A visitor asks the published port every 10 ms, and the outage is the longest time without a response. Needs root.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import socket

@@ -6,8 +6,6 @@ Docker Swarm with the same objects (swarm_api.py). The comparison uses the serve
 and the minimal server are also measured in alternating blocks (in_turn.py), so that other load affects both alike.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

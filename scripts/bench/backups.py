@@ -7,8 +7,6 @@ hundredth of the pages of 8 KiB is overwritten. Half of each page is random, so 
 contenders write to a directory on the same disk, and begin without the volume in the page cache. Only restic encrypts.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import random

@@ -3,8 +3,6 @@
 Usage: python bare_endpoint.py HOST PORT FILE
 """
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 from typing import Any

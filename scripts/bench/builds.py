@@ -5,8 +5,6 @@ disk figure counts the engine's and the daemon's directories, without the applic
 programs of `scripts/test --soak`.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

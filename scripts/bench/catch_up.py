@@ -3,8 +3,6 @@
 Both run as three daemons at the same time, and get their requests in turn, so that other load affects both alike.
 """
 
-from __future__ import annotations
-
 import subprocess
 import tempfile
 import time

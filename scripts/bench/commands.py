@@ -11,8 +11,6 @@ over the socket, so neither uses TLS. Other rows:
 A ratio is the median of those within each round. The CPU is that of the command, in the kernel and outside of it.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import subprocess

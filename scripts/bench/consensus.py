@@ -8,8 +8,6 @@ journal), and three of Debian's etcd with --peer-auto-tls. One client process wr
 "forwarded" is the same at a follower.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import statistics

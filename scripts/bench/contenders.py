@@ -8,8 +8,6 @@ All run the same program from the same image, and are controlled over HTTP. A co
 run; `running.py` determines from the engines' events when they do.
 """
 
-from __future__ import annotations
-
 import subprocess
 import time
 from collections.abc import Callable

@@ -8,8 +8,6 @@
 The daemons are forked from processes that have imported Hivemind, so each starts in a fraction of the usual time.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from functools import partial

@@ -7,8 +7,6 @@ database's host, which does not lead, is killed and started at once. The times a
 app, and until the database's fence in the kernel has a new lease. The versions take turns.
 """
 
-from __future__ import annotations
-
 import argparse
 import compileall
 import tempfile

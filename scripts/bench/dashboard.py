@@ -7,8 +7,6 @@ An app is changed before each, so that the daemon has no cached answer. Each app
 node. The clusters take turns.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import tempfile

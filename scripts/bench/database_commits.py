@@ -11,8 +11,6 @@ the ratios are medians of the rounds' ratios. pgbench uses the servers' Unix soc
 of a commit. All hosts share this machine's cores and disk, so the second machine's work slows the first one down.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import re

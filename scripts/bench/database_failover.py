@@ -12,8 +12,6 @@ clients use the published port, and in every other round its writer is the leade
 host's server ten times a second, so its time lacks the health checks of the proxy that a real site would need.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import random

@@ -1,7 +1,5 @@
 """What people run in place of Hivemind's databases, on the hosts of a site: Patroni, and a synchronous standby."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from contextlib import closing

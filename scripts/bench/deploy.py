@@ -18,8 +18,6 @@ The contenders take turns, each on engines without containers. The daemons of th
 usage is in the JSON. Times are from the engines' events. A ratio is Hivemind's median divided by the other's.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import signal

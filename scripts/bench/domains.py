@@ -7,8 +7,6 @@ the same headers, and log each request with its host and user agent. They take t
 the rounds.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import re

@@ -7,8 +7,6 @@ file of 4 KiB. The cases take turns, and all figures are medians over the rounds
 its latency is the unit for that of 16.
 """
 
-from __future__ import annotations
-
 import argparse
 import tempfile
 from collections import defaultdict

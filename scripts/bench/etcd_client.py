@@ -5,8 +5,6 @@ answers: an answer without a message counts as an error. etcd's JSON API (grpc-g
 the write itself.
 """
 
-from __future__ import annotations
-
 import socket
 import struct
 import subprocess

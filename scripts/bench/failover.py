@@ -10,8 +10,6 @@ write; it is infinite if that takes over a minute.
 With --fsync, strace delays each fsync and fdatasync of the survivors, and writes begin less often.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import math

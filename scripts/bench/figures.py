@@ -1,7 +1,5 @@
 """Summarizes samples: medians, ratios of medians, and medians of each round's ratio. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from statistics import median
 

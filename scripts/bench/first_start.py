@@ -7,8 +7,6 @@ downloads the libraries from pip's index. `install` runs `./scripts/install` on 
 That machine has Debian's packages and the libraries on its disk, so the time has no download. Both use the commit HEAD.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import subprocess

@@ -12,8 +12,6 @@ The default preset is `wan`: 100 daemons on two cores answer as late as members 
 each other from about 85 on, and the gossip about it takes all CPU.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import signal

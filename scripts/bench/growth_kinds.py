@@ -1,7 +1,5 @@
 """The kinds of objects whose number the benchmark of growth multiplies, and the requests about them. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """The measurements of the benchmark of growth. Each takes one round on one cluster, and leaves its size as it was."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import re

@@ -1,7 +1,5 @@
 """Runs a Hivemind daemon on every host of a lab."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import secrets

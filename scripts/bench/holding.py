@@ -7,8 +7,6 @@ and one with `0s`. They share one core at the same time, so that other load affe
 over the rounds. Responses have a few bytes and no TLS, which is the worst case.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import statistics

@@ -6,8 +6,6 @@ It shares the machine with the measured server, so it uses as little CPU as poss
 connections.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import time

@@ -11,8 +11,6 @@ The load is that of tests/support/ledger.py: six clients write to one follower w
 clock time, and includes time in which the kernel ran other processes.
 """
 
-from __future__ import annotations
-
 import argparse
 import signal
 import sys

@@ -18,8 +18,6 @@ Each host sends at most `--mbit` megabits a second: otherwise the links are memo
 the three hosts, without what they use when idle. It depends less on what else the machine does.
 """
 
-from __future__ import annotations
-
 import argparse
 import base64
 import hashlib

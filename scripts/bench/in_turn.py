@@ -4,8 +4,6 @@ A block takes about 50 ms. Measuring each server for several seconds would be le
 machine changes within that time.
 """
 
-from __future__ import annotations
-
 import socket
 import time
 from collections.abc import Sequence

@@ -10,8 +10,6 @@ The leader is then killed. The voters' outage ends with the first write that a s
 at a lower priority, because on machines of their own they would not take the voters' CPU.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import math

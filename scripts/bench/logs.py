@@ -8,8 +8,6 @@ reported ratio is the median of the rounds' ratios. Missing numbers count as ski
 them.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import re

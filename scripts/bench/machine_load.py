@@ -1,7 +1,5 @@
 """Reads the CPU time of the lab, of single processes, and of the whole machine."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable
 from pathlib import Path

@@ -4,8 +4,6 @@ Usage: `member.py NAME HOST PORT PRESET`. The line `join NAME HOST` on standard 
 `ready`, `alive NAME` and `dead NAME`. The TCP part is minimal; a real node uses its peer channel instead.
 """
 
-from __future__ import annotations
-
 import random
 import struct
 import sys

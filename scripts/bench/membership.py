@@ -6,8 +6,6 @@ Finally kills one member, and measures the time until all others report it as de
 An event counts when this program reads the line in which a member reports it.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import selectors

@@ -6,8 +6,6 @@ Requires dnsmasq. The client runs in another process than the resolvers, keeps 3
 ones. The resolvers take turns, and the ratio is the median of the rounds' ratios.
 """
 
-from __future__ import annotations
-
 import argparse
 import multiprocessing
 import os

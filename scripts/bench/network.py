@@ -10,8 +10,6 @@ the whole machine per gigabyte and, if perf is installed, the CPU time for the p
 with perf reduces the throughput a little.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

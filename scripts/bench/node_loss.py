@@ -1,7 +1,5 @@
 """Measures how long it takes until the replicas of a lost host run on other hosts."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 

@@ -7,8 +7,6 @@ The CPU is that of the daemon and its HAProxy, in percent of one core. The rate 
 answers itself, so that no replica hides its cost.
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 import statistics

@@ -6,8 +6,6 @@ One daemon with the process engine runs a site under traffic, and has a full usa
 without a page alternate with periods in which the page shows six hours. Requires root, HAProxy and Chromium.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import tempfile

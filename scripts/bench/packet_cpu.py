@@ -1,7 +1,5 @@
 """Measures the CPU time for processing packets, independent of other work on this machine, by sampling with perf(1)."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import tempfile

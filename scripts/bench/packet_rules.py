@@ -5,8 +5,6 @@ backend takes from the State to the kernel, and the round trip of a connection t
 direct one.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import resource

@@ -7,8 +7,6 @@ and report tasks meanwhile, as in a real cluster. The time ends when the last da
 Also prints the longest step of each daemon's event loop.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import sys

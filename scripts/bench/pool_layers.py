@@ -6,8 +6,6 @@ Each contender has a disk of its own, for which a loop device with direct I/O st
 ext4 has its usual journal there, which the machine's own file system may lack. The servers run without containers.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import re

@@ -6,8 +6,6 @@ Each version replicates a volume between two pools that it has created. A round 
 are the counters of the pools' loop devices, and include freeing the deleted snapshots. They do not depend on the load.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

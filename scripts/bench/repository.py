@@ -16,8 +16,6 @@ database  Inserts 100 rows with random keys into a SQLite database, which is bac
 With `--keep`, later runs reuse the generated files and repositories, and skip the steps that have created them.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import queue

@@ -1,7 +1,5 @@
 """Ends a benchmark that lacks a peer or a right, with one line that says how to get it."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """The steps of the deploy benchmark. Each starts on engines without containers."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable, Iterable

@@ -3,8 +3,6 @@
 This determines the end of a step, in the same way for all contenders.
 """
 
-from __future__ import annotations
-
 import json
 import threading
 import time

@@ -6,8 +6,6 @@ Times are CPU seconds on one core. With --growth, measures clusters of 100 to 10
 consensus.py in this directory would hide the package of that name.
 """
 
-from __future__ import annotations
-
 import argparse
 import random
 import resource

@@ -6,8 +6,6 @@ A writer overwrites random 8 KiB pages of a 200 MiB file, each with `fdatasync`.
 replication does. The two pools take turns.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import random

@@ -4,8 +4,6 @@ Each version runs as three daemons with the process runtime and the default watc
 command line. They take turns, so that other load affects both alike.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import tempfile

@@ -4,8 +4,6 @@ Each time runs from the start of the command until the published port responds w
 later of that and its own exit, which is its promise that the service is healthy. Needs root.
 """
 
-from __future__ import annotations
-
 import json
 import socket
 import tempfile

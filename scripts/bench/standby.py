@@ -5,8 +5,6 @@
 Each app has three replicas. The standby is the real process, on loopback.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import tempfile

@@ -7,8 +7,6 @@ applies these entries, in turns of a few milliseconds, then encodes and decodes 
 the medians of the ratios of their CPU times; below 1, the own maps are faster. `immutables` needs Python 3.13 or older.
 """
 
-from __future__ import annotations
-
 import argparse
 import multiprocessing
 import time

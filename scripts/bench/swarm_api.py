@@ -4,8 +4,6 @@ The swarm has a service with 100 replicas that cannot be placed, and services th
 use the engines' default unix sockets, which are cheaper for the engine than TCP.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

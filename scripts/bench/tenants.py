@@ -6,8 +6,6 @@ Prints the CPU time of a replica for the log entry that deploys an app, and for 
 started. Both clusters take turns, so that the ratio does not depend on the machine's speed of the moment.
 """
 
-from __future__ import annotations
-
 import argparse
 import time
 from collections.abc import Callable

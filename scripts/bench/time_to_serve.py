@@ -7,8 +7,6 @@ published port and no health check is created, and then updated. A time ends whe
 at that port as the app has. Prints the medians, and the median of the rounds' ratios.
 """
 
-from __future__ import annotations
-
 import argparse
 import tempfile
 import time

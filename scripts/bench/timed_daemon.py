@@ -5,8 +5,6 @@ The daemon's own metric covers its whole life. Here `end_period` returns that fi
 With ENGINE=memory in the environment, containers exist only in memory.
 """
 
-from __future__ import annotations
-
 import cProfile
 import os
 import signal

@@ -11,8 +11,6 @@ command and the steps of a build. A volume's round counts from its first bytes u
 `CPU s` covers all hosts, and the row's preparation. If it is near the seconds, this machine is the limit.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import re

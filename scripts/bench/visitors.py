@@ -7,8 +7,6 @@ delayed. This machine's HAProxy is measured, and that of each Debian suite. Time
 measured without delay. Requires root, wrk, and what `./scripts/test --soak` installs.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import statistics

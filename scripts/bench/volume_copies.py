@@ -7,8 +7,6 @@ pgbench uses the servers' Unix sockets, so that no network hides the cost of the
 machine's cores and disk with the writer, so a copy costs more here than between real machines.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import re

@@ -8,8 +8,6 @@ message or sync with another: the dearest case. Blocks of writes alternate with 
 CPU is subtracted. The leader's figure includes the HTTP request.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import tempfile

@@ -4,8 +4,6 @@ Both run as three daemons at the same time, and get their load in alternating ro
 alike. Each client scales an app of its own to zero replicas, which commits one entry and starts no container.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import tempfile

@@ -16,8 +16,6 @@ dashboard          the resource types in the dashboard's role editor
 manual             parts of hivemind/docs
 """
 
-from __future__ import annotations
-
 import ast
 from collections.abc import Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Writes the generated files of the clients."""
 
-from __future__ import annotations
-
 from scripts.clients import write
 
 if __name__ == "__main__":

@@ -1,7 +1,5 @@
 """A client's types: the Structs of the API under the names of that client, with the fields of all that share a name."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any
 

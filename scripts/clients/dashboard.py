@@ -1,7 +1,5 @@
 """The lists in the dashboard's scripts that follow from the code."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

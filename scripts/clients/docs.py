@@ -1,7 +1,5 @@
 """From the docstring of a Struct to the comment of a Go type."""
 
-from __future__ import annotations
-
 import re
 import textwrap
 from collections.abc import Mapping

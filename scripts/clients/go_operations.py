@@ -1,7 +1,5 @@
 """The methods of the Go client: api/clients/go/pkg/client, a file for each noun."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import groupby

@@ -1,7 +1,5 @@
 """The Go types: api/clients/go/pkg/api/types, a file for each noun."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 

@@ -3,8 +3,6 @@
 A page has such a part between the comments ``<!-- generated: NAME -->`` and ``<!-- end -->``.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from inspect import cleandoc

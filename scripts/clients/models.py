@@ -3,8 +3,6 @@
 Classes stay in the modules in which they were published; those of a new noun get a module of its name.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
@@ -43,8 +41,6 @@ Times are datetimes in UTC, sizes are bytes, `cpu` is cores and `cpu_usage` is p
 page        what all lists and changes answer
 {modules}
 """
-
-from __future__ import annotations
 
 {imports}
 
@@ -192,7 +188,7 @@ def _module(module: str, names: Iterable[str], models: Mapping[str, Model]) -> s
             if models[need].module != module:
                 others.setdefault(models[need].module, set()).add(need)
     siblings = [f"from {PACKAGE}.{each} import {', '.join(sorted(needs))}\n" for each, needs in sorted(others.items())]
-    blocks = ["from __future__ import annotations\n", "".join(imports), msgspec, "".join(siblings)]
+    blocks = ["".join(imports), msgspec, "".join(siblings)]
     title = _TITLES.get(module, module.replace("_", " ").capitalize() + ".")
     return f'{HEADER}"""{title}"""\n\n' + "\n".join(block for block in blocks if block) + f"\n\n{body}"
 

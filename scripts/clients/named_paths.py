@@ -3,8 +3,6 @@
 hivemind/client/named_paths.py and api/clients/go/pkg/client/named_paths.go.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Any
 
@@ -22,7 +20,7 @@ _OTHERS = "Other paths of operations that find or list rows by name. An ID means
 def python_named_paths(routes: Iterable[Route[Any]]) -> str:
     nouns, others = _named_paths(routes)
     return (
-        f'{HEADER}"""Paths for which the client sends a namespace."""\n\nfrom __future__ import annotations\n\n'
+        f'{HEADER}"""Paths for which the client sends a namespace."""\n\n'
         f'NOUNS = {nouns!r}\n"""{_NOUNS}"""\nOTHERS = {others!r}\n"""{_OTHERS}"""\n'
     )
 

@@ -4,8 +4,6 @@ By default a Struct is called as in the server, without `Item`, `View`, `Answer`
 one name in a client are one type there, which has the fields of all of them.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """The operations that get a generated method in each client, with its name and parameters."""
 
-from __future__ import annotations
-
 import inspect
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping

@@ -5,8 +5,6 @@ No entry is ever changed. In `published_go.txt` and `published_python.txt` each 
 tests/hivemind/client/test_released_types.py finds that the generator would break it.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The methods of the Python client: hivemind/client/_async, a mixin for each group of nouns."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from typing import Any
@@ -31,8 +29,6 @@ _LONG = 60
 """So many characters of a path and a body are too many for one line."""
 _MODULE = '''{header}"""The operations of {title}."""
 
-from __future__ import annotations
-
 {imports}
 
 
@@ -41,8 +37,6 @@ class {name}(AsyncOperations):
 
 {methods}'''
 _ALL = '''{header}"""The operations of all nouns."""
-
-from __future__ import annotations
 
 {imports}
 

@@ -1,7 +1,5 @@
 """The Structs that the API's operations take and answer."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from functools import cache
 from typing import Any

@@ -8,8 +8,6 @@ Where the cluster knows `database: postgres`, the app has that line, and no ackn
 copies, no more than the reported lag may be lost.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -1,7 +1,5 @@
 """A PostgreSQL with numbered rows, on a volume with copies, in a namespace of its own."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable
 from contextlib import closing

@@ -1,7 +1,5 @@
 """A client for simple queries in version 3 of PostgreSQL's protocol (PostgreSQL 15 documentation, chapter 55)."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import hmac

@@ -1,7 +1,5 @@
 """Counts what a fault has cost, from the rows that were acknowledged and those that the database has. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable
 from dataclasses import dataclass
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Clients that write numbered rows without end, and record which ones were acknowledged."""
 
-from __future__ import annotations
-
 import itertools
 import threading
 import time

@@ -5,8 +5,6 @@ guarantee. Other real tests run if their code has changed, and otherwise in rota
 each step, name what was left out, and repeat each failure.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import shlex

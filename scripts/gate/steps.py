@@ -1,7 +1,5 @@
 """Runs commands side by side, each as soon as those that it depends on have passed, and measures them."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """The last lines of a run: the time of each step, and the output of those that failed."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

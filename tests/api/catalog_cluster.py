@@ -1,7 +1,5 @@
 """A cluster in this process on which templates are planned."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Fixtures for an API on one in-memory replica, without a cluster or a container engine."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
 from typing import Any

@@ -1,7 +1,5 @@
 """A cluster of three nodes with pools, in which the tests play the leader and the nodes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from consensus import commands

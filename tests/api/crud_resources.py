@@ -1,7 +1,5 @@
 """The resource types whose routes are generated. Tests that list all tables or routes derive their entries."""
 
-from __future__ import annotations
-
 from api.dispatch.crud_resource import CrudResource
 from api.routes.resource_types import RESOURCE_TYPES
 from consensus.authorization.access import NAMESPACED

@@ -1,7 +1,5 @@
 """Small requests that stand for gigabytes. As a program, it sends them under a memory cap, and prints the responses."""
 
-from __future__ import annotations
-
 import json
 import re
 import resource

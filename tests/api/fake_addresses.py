@@ -1,7 +1,5 @@
 """What the nodes say about floating addresses."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import trio

@@ -1,7 +1,5 @@
 """Helm charts without a repository or templates."""
 
-from __future__ import annotations
-
 import base64
 from typing import Any
 

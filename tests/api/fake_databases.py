@@ -1,7 +1,5 @@
 """The nodes' answers about their database servers and the archives of these."""
 
-from __future__ import annotations
-
 from consensus.model.database import ServerImage
 from consensus.model.migration_record import MigrationRecords
 from consensus.model.volume_copies import make_unique_engine_name

@@ -1,7 +1,5 @@
 """A scanner for tests of the API, whose findings are given by image."""
 
-from __future__ import annotations
-
 from consensus.commands import RecordImageScan
 from consensus.model.image_scan import (
     ImageScan,

@@ -1,7 +1,5 @@
 """An in-memory VolumeGateway for the API."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any

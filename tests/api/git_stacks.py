@@ -1,7 +1,5 @@
 """A stack that follows a repository, whose runs the test executes in place of a node."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from consensus import commands as c

@@ -1,7 +1,5 @@
 """An in-process cluster with an object of every kind, so that no list is empty. Most objects are called `demo`."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import cache

@@ -1,7 +1,5 @@
 """A cluster in which tenants use the namespace `webshop` one after another, with the same names for their objects."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """One object of each namespaced kind, with the namespace in every name."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

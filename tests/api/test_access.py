@@ -1,7 +1,5 @@
 """Tests authentication and permissions. The matrix covers the whole route table, and so every new route."""
 
-from __future__ import annotations
-
 import base64
 from typing import Any
 

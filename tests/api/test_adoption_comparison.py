@@ -1,7 +1,5 @@
 """Tests the pure parts of adoption planning. `inspected_container.json` is what Docker 28.5 reports of `SERVICE`."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

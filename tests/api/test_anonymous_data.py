@@ -1,7 +1,5 @@
 """Tests anonymous volumes in specs, compose files and manifests, and the warning about data loss with their node."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests the setting `domains.api`: its values, its conflicts with apps, and its certificate."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the merged log of an app's replicas."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

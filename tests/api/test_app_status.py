@@ -1,7 +1,5 @@
 """Tests the status of an app, derived from the status of its replicas."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

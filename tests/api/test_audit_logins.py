@@ -1,7 +1,5 @@
 """Tests that the audit log identifies the login or API key of each action."""
 
-from __future__ import annotations
-
 import base64
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that a namespace-scoped user sees and changes only the backups of those namespaces."""
 
-from __future__ import annotations
-
 import pytest
 
 from api.resources.route import Route

@@ -1,7 +1,5 @@
 """Tests POST /batch: several operations in one request."""
 
-from __future__ import annotations
-
 from typing import Any
 
 DEPLOY = {"method": "POST", "path": "/deploy", "body": {"image": "nginx:latest", "name": "web-server"}}

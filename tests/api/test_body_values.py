@@ -1,7 +1,5 @@
 """Tests that every operation rejects invalid request values with the name of the field."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests how builds receive secret variables and large options."""
 
-from __future__ import annotations
-
 import base64
 import json
 from typing import Any

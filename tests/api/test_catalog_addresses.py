@@ -1,7 +1,5 @@
 """Tests the routes, URLs and values parsed from catalog templates against the upstream platforms' behaviour."""
 
-from __future__ import annotations
-
 import json
 from itertools import product
 from typing import Any

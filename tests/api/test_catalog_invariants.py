@@ -1,7 +1,5 @@
 """Tests the validation warnings for catalog templates, and what installed stacks keep in an update."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests which files are accepted as template logos, and how a node serves them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

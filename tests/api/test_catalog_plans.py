@@ -1,7 +1,5 @@
 """Tests that catalog install plans are accurate, and that they preserve the data of an existing stack."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests the parsing of Coolify and Dokploy templates, template discovery in folders, and the merging of updates."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import re

@@ -1,7 +1,5 @@
 """Tests what a stack clone keeps of its source, and who may create one."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

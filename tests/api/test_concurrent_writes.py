@@ -1,7 +1,5 @@
 """Tests writes that race with another commit between a handler's read and its own commit."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests the lookup of containers by ID, by app name with or without a replica number, and by job name."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

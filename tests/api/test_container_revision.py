@@ -1,7 +1,5 @@
 """Tests the revision of a container, which distinguishes old from new replicas while both run."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from api.views.container import make_container_item

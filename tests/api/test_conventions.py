@@ -1,7 +1,5 @@
 """Tests conventions of all endpoints: versions, ETags, idempotency keys, blocking reads and compression."""
 
-from __future__ import annotations
-
 import gzip
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests that no request places a volume's data across the node boundary of a hard-isolated tenant."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests that users and API keys cannot grant more permissions, or a longer lifetime, than they have."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 import sys

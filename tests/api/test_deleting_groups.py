@@ -1,7 +1,5 @@
 """Tests that deleting a stack, manifests or a Helm release does not delete objects that belong to others."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests generated deploy keys, and pipelines with SSH URLs."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests deploys of stacks, manifests and charts while the cluster has nodes of the first version."""
 
-from __future__ import annotations
-
 import base64
 from typing import Any
 

@@ -3,8 +3,6 @@
 Each way to derive a field is combined with each other one, and with a manual change of every other field.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterator, Sequence
 from typing import Any

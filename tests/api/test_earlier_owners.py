@@ -1,7 +1,5 @@
 """Tests that a namespace's new owner cannot access an earlier owner's data on any route, unless an admin grants it."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import AsyncIterator, Iterator

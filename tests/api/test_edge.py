@@ -1,7 +1,5 @@
 """Tests the API behind load balancers and reverse proxies, and its CORS and origin checks."""
 
-from __future__ import annotations
-
 from ipaddress import ip_network
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests that environment variable values are hidden from viewers, in REST and in GraphQL."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests the status, code and envelope of each kind of error."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

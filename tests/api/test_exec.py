@@ -1,7 +1,5 @@
 """Tests exec over a WebSocket, with the channels of Kubernetes (v4.channel.k8s.io) and JSON control messages."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Tests the `fields` parameter on single objects, and the work that it saves in the stack list."""
 
-from __future__ import annotations
-
 import pytest
 
 from api.catalog import all_routes

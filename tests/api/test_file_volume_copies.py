@@ -1,7 +1,5 @@
 """Tests volume replication settings in compose files and Kubernetes manifests."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that the body of a GET response can be edited and sent to PUT, which ignores read-only fields."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

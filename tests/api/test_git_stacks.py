@@ -1,7 +1,5 @@
 """Tests stacks that track a git repository: settings, owner, commit, drift, rollback and removal."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

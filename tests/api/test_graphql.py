@@ -1,7 +1,5 @@
 """Tests GraphQL (specification of October 2021) over HTTP and over WebSockets with graphql-transport-ws."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

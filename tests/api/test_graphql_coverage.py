@@ -1,7 +1,5 @@
 """Tests that each REST read route has a GraphQL field, or a reason in WITHOUT."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

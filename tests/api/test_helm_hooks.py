@@ -1,7 +1,5 @@
 """Tests Helm hooks: their order, their failures, and nodes that stop while they run."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from typing import Any
 

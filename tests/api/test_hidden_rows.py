@@ -1,7 +1,5 @@
 """Tests that every route responds to an object that the client may not see as it does to a missing object."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

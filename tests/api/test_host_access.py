@@ -1,7 +1,5 @@
 """Tests that only users who may change nodes can give containers access to a node."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that every spec field has a rule about who may set it, and that every endpoint enforces the rule."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any, get_args
 

@@ -1,7 +1,5 @@
 """Tests retries with an Idempotency-Key: races, failures, permissions and storage. A second API acts as node-2."""
 
-from __future__ import annotations
-
 import copy
 import zlib
 from typing import Any

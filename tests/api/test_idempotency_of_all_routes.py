@@ -1,7 +1,5 @@
 """Tests that every write route returns its first response to a retry, and does nothing the second time."""
 
-from __future__ import annotations
-
 import dataclasses
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests that resolving a tag does not replace replicas whose image is identical in the new image index."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

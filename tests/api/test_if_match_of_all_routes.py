@@ -1,7 +1,5 @@
 """Tests that no write ignores If-Match: it checks the condition, or refuses the header."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that a write route without a body refuses a body that asks for something other than what it would do."""
 
-from __future__ import annotations
-
 import dataclasses
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests the pinning of an image's tag to a digest at deploy time, also while the registry is unavailable."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

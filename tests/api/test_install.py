@@ -1,7 +1,5 @@
 """Tests the install script and the build archive that ``/install`` serves to new machines."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any

@@ -4,8 +4,6 @@ The operations are found in the code: the commands that end, discard or renew a 
 that can send such a command, change data on a node, or run other routes.
 """
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 import click

@@ -1,7 +1,5 @@
 """Tests which requests keep the running digest after a tag has moved, and which deploy the new digest."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

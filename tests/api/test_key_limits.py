@@ -1,7 +1,5 @@
 """Tests that each API key has its own rate limit."""
 
-from __future__ import annotations
-
 from api.auth.rate_limits import CLIENT_BUDGETS_PER_ADDRESS, KEY_BUDGETS_PER_USER
 from hivemind.client.plain import PlainClient
 from tests.api.conftest import World

@@ -3,8 +3,6 @@
 Requests name no existing object, so they show who gets past the permission. test_scopes.py covers other namespaces.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that each Kubernetes field keeps its meaning or is reported as unsupported."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

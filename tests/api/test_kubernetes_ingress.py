@@ -1,7 +1,5 @@
 """Tests the translation of Ingresses into app routes, and of their TLS secrets into certificates."""
 
-from __future__ import annotations
-
 import base64
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests that apps keep the settings from Services and other objects of previously applied manifests."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import yaml

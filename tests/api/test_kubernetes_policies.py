@@ -1,7 +1,5 @@
 """Tests the translation of Kubernetes NetworkPolicies."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

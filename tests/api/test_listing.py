@@ -1,7 +1,5 @@
 """Tests the pagination, filtering, sorting and field selection of lists."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Any
 

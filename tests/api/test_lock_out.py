@@ -1,7 +1,5 @@
 """Tests that a locked-out machine cannot read new secrets from log entries that it still receives."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from consensus.commands import AddNode

@@ -1,7 +1,5 @@
 """Tests that a cursor resumes a log stream without gaps or duplicates."""
 
-from __future__ import annotations
-
 import itertools
 
 import msgspec

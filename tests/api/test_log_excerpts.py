@@ -1,7 +1,5 @@
 """Tests that no response quotes a log to a user without the permission `logs:read`."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests ConfigMap and Secret volumes against https://kubernetes.io/docs/concepts/storage/volumes/."""
 
-from __future__ import annotations
-
 import pytest
 
 MAP = {"configMap": {"name": "site"}}

@@ -3,8 +3,6 @@
 Each text field of a request has a case here, or is listed in public_fields.txt.
 """
 
-from __future__ import annotations
-
 import base64
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Tests that Memo returns a cached result only for the same source object."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from api.resources.identity_cache import SourceIdentityCache

@@ -1,7 +1,5 @@
 """Tests which build method a pipeline run uses, for every stored method and combination of files."""
 
-from __future__ import annotations
-
 from itertools import combinations, permutations
 from types import SimpleNamespace
 

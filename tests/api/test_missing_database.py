@@ -1,7 +1,5 @@
 """Tests the detection of a missing database from an app's code or log."""
 
-from __future__ import annotations
-
 import pytest
 
 from consensus.model.database_connection_errors import advise_disabling_tls, infer_missing_url_variables

@@ -1,7 +1,5 @@
 """Tests that names are unique per namespace, and that each route resolves a name in the requested namespace."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

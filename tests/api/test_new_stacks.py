@@ -1,7 +1,5 @@
 """Tests the API behind the New stack page: repository inspection, name and domain suggestions, and polling."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from ipaddress import ip_network
 

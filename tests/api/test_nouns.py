@@ -1,7 +1,5 @@
 """Tests that each resource type is complete in the API. A failure names the file to change."""
 
-from __future__ import annotations
-
 import importlib
 import typing
 from pathlib import Path

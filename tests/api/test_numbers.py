@@ -1,7 +1,5 @@
 """Tests that each numeric request field has a rule that warns of harmful values, or is listed as harmless."""
 
-from __future__ import annotations
-
 from typing import get_args
 
 import msgspec

@@ -1,7 +1,5 @@
 """Tests the warnings and errors for apps with a single-writer volume."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

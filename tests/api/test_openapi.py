@@ -1,7 +1,5 @@
 """Tests that the OpenAPI 3.1.0 document, with JSON Schema 2020-12 schemas, describes every route."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests that objects that act later, such as schedules, use their owner's current permissions. Runs for every kind."""
 
-from __future__ import annotations
-
 import random
 import re
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """Tests that ``tls: required`` refuses requests that have crossed a network without TLS."""
 
-from __future__ import annotations
-
 from ipaddress import ip_network
 from typing import Any
 

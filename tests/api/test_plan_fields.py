@@ -1,7 +1,5 @@
 """Tests the changed fields in the plan of a deploy."""
 
-from __future__ import annotations
-
 import json
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """Tests the port mode `host` in compose files, manifests and specs, and the deploy warnings about it."""
 
-from __future__ import annotations
-
 import pytest
 
 from consensus import commands

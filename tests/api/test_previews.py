@@ -1,7 +1,5 @@
 """Tests pull request previews, from the webhook to the deletion of their objects."""
 
-from __future__ import annotations
-
 import itertools
 import json
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Tests finding a proxied request's client address in Forwarded (RFC 7239) or X-Forwarded-For."""
 
-from __future__ import annotations
-
 from ipaddress import ip_network
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests git push webhooks: which requests start a pipeline run, and with which commit."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import hmac

@@ -1,7 +1,5 @@
 """Tests which commits are deployed when webhooks are late or forged, and when a stack's owner changes."""
 
-from __future__ import annotations
-
 import itertools
 from types import SimpleNamespace
 

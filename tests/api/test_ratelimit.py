@@ -1,7 +1,5 @@
 """Tests the rate limiter's sliding window against a list of all request times."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

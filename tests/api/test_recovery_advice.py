@@ -1,7 +1,5 @@
 """Tests that all advice for a lost database suggests `stack recover`, which chooses the newest data."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

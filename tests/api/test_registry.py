@@ -1,7 +1,5 @@
 """Tests the permissions and errors of the image registry at ``/v2/``, and of builds."""
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import AsyncIterator

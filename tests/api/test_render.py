@@ -1,7 +1,5 @@
 """Tests that rendering a stack depends only on its source and settings, and preserves manual changes."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 from hypothesis import given, settings

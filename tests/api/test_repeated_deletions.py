@@ -1,7 +1,5 @@
 """Tests that a repeated deletion by unqualified name does not hit a same-named object in another namespace."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the ASGI request wrapper, which receives the body only as the app reads it."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests that small requests that expand to large amounts of work are refused with the name of the limit."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

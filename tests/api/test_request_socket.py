@@ -1,7 +1,5 @@
 """Tests API requests that are multiplexed over one WebSocket."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests what a recovery point contains, which one a restore uses, and who may read it."""
 
-from __future__ import annotations
-
 import pytest
 
 from consensus.model.clone import Clone

@@ -1,7 +1,5 @@
 """Tests that every request that revokes access reports the nodes that have not confirmed it."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

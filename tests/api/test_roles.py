@@ -1,7 +1,5 @@
 """Tests custom roles, groups, the audit log, and the rotation of token keys."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

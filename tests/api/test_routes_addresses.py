@@ -1,7 +1,5 @@
 """Tests the floating address routes: validation at creation, and a status based on the nodes' responses."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests receivers of alerts and silences, over the API."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the HTTP requests to an app, from the access logs of all nodes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from runtime.proxy.access_log_types import HandledRequest, RequestQuery

@@ -1,7 +1,5 @@
 """Tests apps over the API: deploy, list, scale, restart."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Tests backup schedules over the API: permissions, validation, and secrets that are never returned."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests the catalog routes: sources, search, installation, updates and permissions."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Tests uploaded certificates: encrypted storage, serving by every node, replacement and selection for domains."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests cloud providers and machines, over the API. The leader's part is in tests/hivemind/cloud."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests nodes, volumes, services and the cluster over the API."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

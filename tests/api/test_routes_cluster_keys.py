@@ -1,7 +1,5 @@
 """Tests the gossip key routes at ``/api/cluster/keys``."""
 
-from __future__ import annotations
-
 import base64
 from typing import Any
 

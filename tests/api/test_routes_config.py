@@ -1,7 +1,5 @@
 """Tests settings of the whole cluster, over the API."""
 
-from __future__ import annotations
-
 from typing import Any
 
 

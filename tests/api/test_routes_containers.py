@@ -1,7 +1,5 @@
 """Tests the container routes: lists, logs, statistics and health."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests the database routes: their status, and their checks before a node restores or upgrades data."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests deployments, updates and history over the API."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

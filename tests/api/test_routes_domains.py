@@ -1,7 +1,5 @@
 """Tests the domain routes: each domain's status, routes, certificates and serving nodes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import asdict, replace

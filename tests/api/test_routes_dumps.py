@@ -1,7 +1,5 @@
 """Tests backup schedules with a dump over the API: who may use them, and what is restored where."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

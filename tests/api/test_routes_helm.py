@@ -1,7 +1,5 @@
 """Tests the routes for Helm repositories and releases."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 from typing import Any

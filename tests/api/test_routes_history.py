@@ -1,7 +1,5 @@
 """Tests that ``GET /history`` aggregates the usage metrics of all nodes."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

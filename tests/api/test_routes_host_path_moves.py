@@ -1,7 +1,5 @@
 """Tests that the routes that move a host path reject invalid input without changing anything."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

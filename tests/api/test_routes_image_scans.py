@@ -1,7 +1,5 @@
 """Tests the image scan routes, and how scan policies affect deploys."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

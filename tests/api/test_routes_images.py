@@ -1,7 +1,5 @@
 """Tests the image routes, which query every node and list those that do not respond."""
 
-from __future__ import annotations
-
 from typing import Any
 
 

@@ -1,7 +1,5 @@
 """Tests the routes for jobs and their runs."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the routes for retained volume copies and missing data."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

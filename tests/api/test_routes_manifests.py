@@ -1,7 +1,5 @@
 """Tests the routes for Kubernetes manifests."""
 
-from __future__ import annotations
-
 import base64
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests the routes that resolve bind mounts and bind their source folders to volumes."""
 
-from __future__ import annotations
-
 import pytest
 
 from consensus.commands import CreateVolume, RecordSources, ReportDatabase

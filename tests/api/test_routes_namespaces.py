@@ -1,7 +1,5 @@
 """Tests the list of namespaces."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.api.conftest import Client

@@ -1,7 +1,5 @@
 """Tests creating, replacing and deleting network policies over the API."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

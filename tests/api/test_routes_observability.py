@@ -1,7 +1,5 @@
 """Tests the routes that configure the export of metrics, traces and logs."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

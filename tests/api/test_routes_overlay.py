@@ -1,7 +1,5 @@
 """Tests GET and PUT /overlay, and POST /overlay/ranges."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

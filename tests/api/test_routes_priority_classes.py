@@ -1,7 +1,5 @@
 """Tests priority classes over the API."""
 
-from __future__ import annotations
-
 from typing import Any
 
 

@@ -1,7 +1,5 @@
 """Tests Prometheus service discovery for nodes and labelled replicas, and the proxy for their metrics."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests the secret routes: the operations of the API reference, versions, permissions, and leaks of values."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests services without an app, and the load-balancing settings of services."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

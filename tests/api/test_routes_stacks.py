@@ -1,7 +1,5 @@
 """Tests the stack routes, which deploy compose projects."""
 
-from __future__ import annotations
-
 import base64
 import random
 from typing import Any

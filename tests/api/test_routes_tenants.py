@@ -1,7 +1,5 @@
 """Tests the tenant routes: the permissions of owners and members, quotas, and deletion."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests the volume replica routes: policies, warnings, lag, promotion, permissions, quotas and advice."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

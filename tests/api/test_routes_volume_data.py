@@ -1,7 +1,5 @@
 """Tests the volume data routes: usage, backup, restore, clones, snapshots and moves."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

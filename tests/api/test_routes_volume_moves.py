@@ -1,7 +1,5 @@
 """Tests the routes that move pooled volumes. The tests act as the writer node."""
 
-from __future__ import annotations
-
 from contextlib import asynccontextmanager
 
 import pytest

@@ -4,8 +4,6 @@ The objects of the requests share their namespaces with the stored ones. A failu
 lookup in consensus/store/secondary_indexes.py usually replaces the scan.
 """
 
-from __future__ import annotations
-
 import random
 from pprint import pformat
 

@@ -1,7 +1,5 @@
 """Tests the permissions and the lifetime of the token with which a pipeline run deploys a stack."""
 
-from __future__ import annotations
-
 import re
 from contextlib import aclosing
 from functools import partial

@@ -1,7 +1,5 @@
 """Tests that a namespace-scoped user can neither see nor change objects of other namespaces, on any route."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests that redeploying a compose project behaves as with docker compose, or reports the difference."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

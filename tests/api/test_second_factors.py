@@ -1,7 +1,5 @@
 """Tests logins with two-factor authentication (2FA)."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests when a second writer of a volume is refused, warned about, or accepted as declared."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that masking hides a secret in a log line, and does not reveal a common word by hiding it."""
 
-from __future__ import annotations
-
 import pytest
 
 from api.containers.secret_mask import SecretMask

@@ -1,7 +1,5 @@
 """Tests that a secret variable's value appears only in its container, however it enters a stack's files."""
 
-from __future__ import annotations
-
 import base64
 from typing import Any
 

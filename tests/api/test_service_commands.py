@@ -1,7 +1,5 @@
 """Tests that a member cannot run a command on a node through a service or a mounted file, in any request order."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

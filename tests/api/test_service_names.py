@@ -1,7 +1,5 @@
 """Tests how deploys of stacks and manifests handle ports, endpoint modes and Kubernetes' Service variables."""
 
-from __future__ import annotations
-
 import pytest
 import yaml
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Tests which stack a name means on a shared network when several stacks have it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

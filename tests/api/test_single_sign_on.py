@@ -1,7 +1,5 @@
 """Tests single sign-on with an OpenID Connect provider."""
 
-from __future__ import annotations
-
 import ipaddress
 import ssl
 from typing import Any

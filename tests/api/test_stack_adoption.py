@@ -1,7 +1,5 @@
 """Tests the plan of an adoption, and where its data is copied. `tests/sim/cluster` tests complete adoptions."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Tests the `database` extension of compose files: its fields, when it is suggested, and its volume warnings."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """Tests `image_updates` in compose files and manifests."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

@@ -1,7 +1,5 @@
 """Tests how a stack reports the status of its last deploy."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests a deploy's warnings about objects outside its stack: jobs with its images, and volumes with its names."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.api.test_routes_stacks import put_stack

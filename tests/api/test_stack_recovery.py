@@ -1,7 +1,5 @@
 """Tests which data source `stack recover` chooses for a managed PostgreSQL, and the checks of its request."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests which objects are deleted with a stack, and which are kept."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests routes in compose files, from `x-hivemind` and from Traefik labels."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests the translation of compose services into apps, and the notes about differences."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests stack settings with templates, previews and older clusters, and that a new domain restarts no container."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests compose constructs that public templates use and docker compose accepts."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

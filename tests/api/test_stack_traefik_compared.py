@@ -14,8 +14,6 @@ that a deploy would refuse is compared without the routers that cause the refusa
 `HIVEMIND_TRAEFIK_FILES` is the number of random files, and `HIVEMIND_TRAEFIK_SEED` the seed of the first one.
 """
 
-from __future__ import annotations
-
 import base64
 import http.client
 import itertools

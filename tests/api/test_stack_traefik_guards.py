@@ -1,7 +1,5 @@
 """Tests that translating Traefik labels never weakens their access restrictions."""
 
-from __future__ import annotations
-
 from urllib.parse import urlsplit
 
 import msgspec

@@ -1,7 +1,5 @@
 """Tests the translation of Traefik middlewares. `test_traefik_middlewares_compared.py` checks their effect."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

@@ -1,7 +1,5 @@
 """Tests that a node with a lagging replica responds like an up-to-date node, on every route."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from functools import partial
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests static files, which need no authentication."""
 
-from __future__ import annotations
-
 import gzip
 from typing import Any
 

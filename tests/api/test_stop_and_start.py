@@ -1,7 +1,5 @@
 """Tests stopping and starting apps, also while some nodes have the released version."""
 
-from __future__ import annotations
-
 import pytest
 
 from consensus.log.feature_levels import ENDING_APPS, LEVEL

@@ -1,7 +1,5 @@
 """Tests that no stored label value breaks a list route."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

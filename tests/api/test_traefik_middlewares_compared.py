@@ -3,8 +3,6 @@
 Each chain has a domain of its own, so one pair of proxies serves all: every middleware alone, and random chains.
 """
 
-from __future__ import annotations
-
 import base64
 import http.client
 import json

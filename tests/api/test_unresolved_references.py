@@ -1,7 +1,5 @@
 """Tests that no request passes an unresolved secret reference to a container, and that the suggested fixes work."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

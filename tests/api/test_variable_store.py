@@ -1,7 +1,5 @@
 """Tests that a stack's settings are the only store of its variables, and its pipeline's fields a view of them."""
 
-from __future__ import annotations
-
 import itertools
 import json
 

@@ -1,7 +1,5 @@
 """Tests that no write route decides on stale state, and that every response describes its own write."""
 
-from __future__ import annotations
-
 import copy
 import dataclasses
 from typing import Any

@@ -1,7 +1,5 @@
 """Compose files with labels for Traefik: known cases, and random ones."""
 
-from __future__ import annotations
-
 import msgspec
 
 from api.formats.compose.model import ComposeProject

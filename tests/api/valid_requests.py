@@ -5,8 +5,6 @@ A noun in `map_creations` is created, replaced and deleted with that body. Any o
 A string such as ``$id`` stands for that entry of `PopulatedWorld.values`.
 """
 
-from __future__ import annotations
-
 import base64
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence

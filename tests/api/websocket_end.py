@@ -1,7 +1,5 @@
 """The exception that Quart's test client raises when a WebSocket closes; `args[0]` is the close code."""
 
-from __future__ import annotations
-
 try:
     from quart.testing.connections import WebsocketDisconnectError
 except ImportError:  # Quart 0.23

@@ -1,7 +1,5 @@
 """What each application of the test bed provides, and the writer that records acknowledged writes."""
 
-from __future__ import annotations
-
 import itertools
 import threading
 from abc import ABC, abstractmethod

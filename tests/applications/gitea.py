@@ -1,7 +1,5 @@
 """Gitea: rows in PostgreSQL that refer to files, and pushes over HTTPS and SSH."""
 
-from __future__ import annotations
-
 import html
 import itertools
 import os

@@ -1,7 +1,5 @@
 """A Django project that is built from a Dockerfile, with migrations, uploads, a Celery worker and a scheduler."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from pathlib import Path

@@ -3,8 +3,6 @@
 They have the users, paths, ports and variables of the upstream images. The entrypoints are in `image_files`.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import os

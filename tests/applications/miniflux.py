@@ -1,7 +1,5 @@
 """Miniflux: a generated login, and all data in PostgreSQL."""
 
-from __future__ import annotations
-
 import re
 
 from tests.applications.application import Application

@@ -1,7 +1,5 @@
 """ntfy: long-lived streams, and messages in SQLite."""
 
-from __future__ import annotations
-
 import json
 
 import trio

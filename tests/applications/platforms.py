@@ -1,7 +1,5 @@
 """Where the applications run: on Hivemind with default settings, or under docker compose behind Traefik."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

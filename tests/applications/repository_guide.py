@@ -1,7 +1,5 @@
 """Follows the guide "From a repository to a site" on one host, for its test and for its pictures."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

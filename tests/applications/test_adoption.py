@@ -1,7 +1,5 @@
 """Tests that applications move from docker compose into stacks during writes, and keep the data through a reboot."""
 
-from __future__ import annotations
-
 import json
 import os
 from contextlib import ExitStack

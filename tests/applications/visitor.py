@@ -1,7 +1,5 @@
 """Reaches a domain over HTTPS at a given address, and verifies its certificate."""
 
-from __future__ import annotations
-
 import ssl
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """WordPress: MariaDB, uploads, and a maintenance mode that fails its health check."""
 
-from __future__ import annotations
-
 import xmlrpc.client
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """One live three-node cluster for the clients' tests."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

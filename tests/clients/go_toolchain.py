@@ -1,7 +1,5 @@
 """Builds programs with the Go client."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Serves the world of a valid request on a loopback port, and checks what a client exchanges with it."""
 
-from __future__ import annotations
-
 import gzip
 import json
 from collections.abc import AsyncIterator, Iterator

@@ -4,8 +4,6 @@ The programs connect to http://localhost:4483. They run in a separate mount name
 to a node of the test cluster.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

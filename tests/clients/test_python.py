@@ -1,7 +1,5 @@
 """The Python client against a live cluster: examples of the API reference, all read methods, and a node failure."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import aclosing
 from typing import Any

@@ -1,7 +1,5 @@
 """Each key of the Compose specification's `build` in each of its forms, with what the image then has in /result."""
 
-from __future__ import annotations
-
 import json
 import platform
 from typing import Any

@@ -1,7 +1,5 @@
 """A seeded generator of a compose project's life: edits of its files and images, each followed by a command."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from dataclasses import dataclass, field

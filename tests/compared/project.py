@@ -1,7 +1,5 @@
 """The projects in `projects/`: a compose file, its steps, and what to observe after each step."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Literal
 

@@ -1,7 +1,5 @@
 """The two sides of the comparison: a host with docker compose, and a host with a cluster of one node."""
 
-from __future__ import annotations
-
 import shlex
 import subprocess
 from abc import ABC, abstractmethod

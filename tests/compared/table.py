@@ -1,7 +1,5 @@
 """Writes the manual's table of the behaviours that differ, from the projects: `python -m tests.compared.table`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.compared.project import read_projects

@@ -1,7 +1,5 @@
 """The same projects run under the real docker compose and under Hivemind, and their containers see the same."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 Hivemind may accept what Docker refuses, such as an unreadable, ignored directory beside an exception with a wildcard.
 """
 
-from __future__ import annotations
-
 import codecs
 import io
 import os

@@ -1,7 +1,5 @@
 """The forms of `build` give the same images under docker compose, from a folder and from git."""
 
-from __future__ import annotations
-
 import io
 import os
 import subprocess

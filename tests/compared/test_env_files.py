@@ -1,7 +1,5 @@
 """Generated env files give the variables that the real `docker compose config` gives, or are refused."""
 
-from __future__ import annotations
-
 import json
 import os
 import random

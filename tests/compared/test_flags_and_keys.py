@@ -1,7 +1,5 @@
 """No flag of the real `docker compose` and no key of its schema is dropped in silence."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Generated lives of projects run under the real docker compose and under Hivemind, and are alike after each step."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """The projects of the comparison use every key that Hivemind honours, and the manual lists their behaviours."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import msgspec.inspect as types

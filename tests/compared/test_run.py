@@ -1,7 +1,5 @@
 """`compose run` gives the same output and exit code under the real docker compose and under Hivemind."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

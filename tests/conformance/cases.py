@@ -21,8 +21,6 @@ elsewhere   the test that compares an answer with the example, because the clust
 stream      the response does not end; `token: fresh`: the request uses a new token
 """
 
-from __future__ import annotations
-
 from functools import cache
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A repository with the chart that the API reference installs."""
 
-from __future__ import annotations
-
 import io
 import tarfile
 import threading

@@ -1,7 +1,5 @@
 """Checks of single operations. Each check returns the problems it finds."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """One live three-node cluster for all tests of this folder, and a summary of conforming operations."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 A listed operation must be absent (404 as for any unknown path) or conform; all others must conform.
 """
 
-from __future__ import annotations
-
 MISSING: dict[str, tuple[str, ...]] = {}
 
 NAMES = frozenset(name for names in MISSING.values() for name in names)

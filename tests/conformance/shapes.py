@@ -1,7 +1,5 @@
 """Compares a response with the reference's example: every field must exist and have the example's type."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator
 from typing import Any

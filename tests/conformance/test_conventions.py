@@ -1,7 +1,5 @@
 """Conventions of the API reference: credentials, error codes, lists, logs, versions and rate limits."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Events over WebSocket and server-sent events (the reference's Websocket API and Streaming API)."""
 
-from __future__ import annotations
-
 import json
 from contextlib import closing
 from typing import Any

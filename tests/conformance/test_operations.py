@@ -1,7 +1,5 @@
 """Every operation of the API reference on a live cluster: its example, its query parameters and its errors."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.conformance import checks

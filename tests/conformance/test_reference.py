@@ -1,7 +1,5 @@
 """Completeness of the cases: every heading of the reference has an operation or tests, or only groups others."""
 
-from __future__ import annotations
-
 import ast
 from collections import Counter
 from pathlib import Path

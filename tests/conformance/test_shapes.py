@@ -1,7 +1,5 @@
 """The comparison of a response with an example."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A live cluster with sample objects. Each request goes to the next node."""
 
-from __future__ import annotations
-
 import itertools
 import time
 from collections.abc import Generator

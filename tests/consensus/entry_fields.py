@@ -10,8 +10,6 @@ Fields added after level 1 must be in FIELDS_SINCE, or their commands in COMMAND
 struct, which are covered by the field that holds the struct.
 """
 
-from __future__ import annotations
-
 import argparse
 import typing
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Test data for the replicated state: a cluster, node facts, specs, and a state machine that applies commands."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Random commands, of which some apply to the given state, some are refused, and some are outdated."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from typing import Any

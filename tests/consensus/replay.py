@@ -3,8 +3,6 @@
 As a program, it reads the entries from stdin, one per line in hexadecimal.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

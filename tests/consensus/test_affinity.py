@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 import pytest
 
 from consensus.model.affinity import make_affinity_labels, parse_affinity

@@ -1,7 +1,5 @@
 """Tests atomic file replacement."""
 
-from __future__ import annotations
-
 import os
 import stat
 import threading

@@ -1,7 +1,5 @@
 """Tests cluster time when a node's clock jumps or starts wrong."""
 
-from __future__ import annotations
-
 import random
 import re
 from pathlib import Path

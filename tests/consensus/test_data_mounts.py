@@ -1,7 +1,5 @@
 """Tests the validation of a spec's secret and config mounts."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

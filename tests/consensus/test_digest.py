@@ -1,7 +1,5 @@
 """Tests row digests, which guards compare: equal rows have equal digests, and different rows have different ones."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from consensus.encoding.row_digest import digest_row

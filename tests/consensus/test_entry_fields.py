@@ -1,7 +1,5 @@
 """Tests that new commands and fields have a feature level, because an older node would drop them and diverge."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

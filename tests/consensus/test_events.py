@@ -1,7 +1,5 @@
 """Tests the event log: identical on all nodes, resumable by event ID, and with a gap marker for pruned events."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import aclosing
 

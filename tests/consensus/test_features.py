@@ -1,7 +1,5 @@
 """Tests feature levels: nodes propose only commands that all nodes support, and stop at unsupported entries."""
 
-from __future__ import annotations
-
 from functools import cache
 
 import msgspec

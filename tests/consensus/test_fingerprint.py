@@ -1,7 +1,5 @@
 """Tests that the state fingerprint is updated from the rows that an entry writes, and differs after any divergence."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that image security policies are enforced only when an image is first deployed."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

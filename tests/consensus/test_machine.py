@@ -2,8 +2,6 @@
 complete.
 """
 
-from __future__ import annotations
-
 import itertools
 import random
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests that map diffs match a comparison of all rows."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

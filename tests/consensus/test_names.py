@@ -1,7 +1,5 @@
 """Tests the resolution of names to row keys, against a model that identifies rows by namespace and name."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Tests that the persistent map behaves like a dict that is copied before each change."""
 
-from __future__ import annotations
-
 import pickle
 import random
 

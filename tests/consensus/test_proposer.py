@@ -1,7 +1,5 @@
 """Tests proposing commands: the outcome comes from the local replica, and a retry never applies a command twice."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Awaitable, Callable
 

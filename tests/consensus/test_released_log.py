@@ -4,8 +4,6 @@ Nodes of both versions compare their fingerprints during a rolling upgrade, and 
 replaced.
 """
 
-from __future__ import annotations
-
 import ast
 import json
 import random

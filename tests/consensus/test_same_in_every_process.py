@@ -4,8 +4,6 @@ Within one process the order is always the same, so a dependency on it shows onl
 ids of tasks that replace those of a removed node: they depend on the order in which the tasks are created.
 """
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the replicated cluster-wide settings (`hivemind admin config get` and `set`)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

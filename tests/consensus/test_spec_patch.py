@@ -1,7 +1,5 @@
 """Tests that spec patches change exactly the paths that they name, also after being combined and stored."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 from hypothesis import given, settings

@@ -1,7 +1,5 @@
 """Tests that each resource type in the replicated state is fully registered. A failure names the file to change."""
 
-from __future__ import annotations
-
 import hashlib
 import importlib
 import pkgutil

@@ -1,7 +1,5 @@
 """Tests the timestamp format of events, on which nodes of all versions must agree."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 from hypothesis import example, given

@@ -1,7 +1,5 @@
 """Tests that every stored timestamp is classified, and that future timestamps from a fast clock are corrected."""
 
-from __future__ import annotations
-
 import random
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests waiting for conditions on the replicated state."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked

@@ -3,8 +3,6 @@
 The web server is a small script that logs each request. The other services, including the database, only sleep.
 """
 
-from __future__ import annotations
-
 import http.client
 import random
 import sys

@@ -1,7 +1,5 @@
 """One cluster for all tests of the dashboard, and a browser for each module."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from functools import cache
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests the main user actions in the dashboard, from the login to the failure of the node that serves it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -4,8 +4,6 @@ The cluster's daemons share this machine's interfaces and must get no address, s
 from the API in memory.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests a login-protected app in Chromium with the real HAProxy, set up as in the manual."""
 
-from __future__ import annotations
-
 import pytest
 from playwright.sync_api import Page, expect
 

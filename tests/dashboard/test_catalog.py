@@ -1,7 +1,5 @@
 """Tests the catalogue in the dashboard. tests/e2e/test_catalog.py installs a database there."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

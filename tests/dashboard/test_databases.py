@@ -1,7 +1,5 @@
 """Tests databases in the dashboard. The test cluster runs no PostgreSQL, so its responses are mocked."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any

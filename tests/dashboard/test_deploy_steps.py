@@ -1,7 +1,5 @@
 """Tests the step list and live log of a git deploy, in a terminal and in the dashboard, with a real engine."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

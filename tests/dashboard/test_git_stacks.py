@@ -1,7 +1,5 @@
 """Tests a git stack in the dashboard, with a real engine."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the dashboard's responsiveness with 1,000 apps and 5,000 containers, compared with a tenth of that."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests the dashboard with late responses and with concurrent changes by other users."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any

@@ -3,8 +3,6 @@
 With HIVEMIND_TEST_SCREENSHOTS, pictures of all pages are written to that folder.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

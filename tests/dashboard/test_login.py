@@ -1,7 +1,5 @@
 """Tests that the login page warns when the password would be sent in cleartext."""
 
-from __future__ import annotations
-
 import pytest
 from playwright.sync_api import Browser, expect
 

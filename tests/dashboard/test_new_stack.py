@@ -1,7 +1,5 @@
 """Tests the New stack page, with a real engine and a git server."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

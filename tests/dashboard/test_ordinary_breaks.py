@@ -1,7 +1,5 @@
 """Tests that the dashboard shows the failure, its cause and the next step for twelve common mistakes, on Docker."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, NamedTuple

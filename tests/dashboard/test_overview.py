@@ -1,7 +1,5 @@
 """Tests that a stack's Overview shows its traffic, usage, data protection and logs, and a readable picture."""
 
-from __future__ import annotations
-
 import random
 import re
 

@@ -1,7 +1,5 @@
 """Tests that the dashboard lists what stops when a user is deleted, and lets an admin take it over."""
 
-from __future__ import annotations
-
 import pytest
 from playwright.sync_api import expect
 

@@ -1,7 +1,5 @@
 """Tests every dashboard page in a browser, in a wide light layout and a narrow dark one."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

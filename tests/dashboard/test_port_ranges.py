@@ -1,7 +1,5 @@
 """Tests that pages show a port range as one row."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

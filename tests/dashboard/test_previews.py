@@ -1,7 +1,5 @@
 """Tests previews of pull requests in the dashboard."""
 
-from __future__ import annotations
-
 import pytest
 from playwright.sync_api import expect
 

@@ -1,7 +1,5 @@
 """Tests that the dashboard of a surviving node shows the lost quorum."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

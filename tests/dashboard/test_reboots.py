@@ -1,7 +1,5 @@
 """Tests reboots in the dashboard. These daemons are not system services, so they reboot nothing."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests that the operations and commands that the dashboard refers to exist."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Tests the main action of each dashboard page other than those for apps and nodes."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any

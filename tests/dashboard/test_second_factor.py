@@ -1,7 +1,5 @@
 """Tests two-factor authentication in the browser: required setup, login, and turning it off."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

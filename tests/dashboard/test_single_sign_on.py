@@ -1,7 +1,5 @@
 """Tests single sign-on in Chromium, with a real Gitea and with a misbehaving OpenID Connect provider."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from collections.abc import Iterator

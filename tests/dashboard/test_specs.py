@@ -1,7 +1,5 @@
 """Tests that forms change only what the user has changed in a spec, and show the command that does the same."""
 
-from __future__ import annotations
-
 import itertools
 from typing import Any
 

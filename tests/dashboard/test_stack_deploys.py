@@ -1,7 +1,5 @@
 """Tests atomic deploys from the dashboard, and their progress and history on a stack's page."""
 
-from __future__ import annotations
-
 import json
 import re
 

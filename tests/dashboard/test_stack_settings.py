@@ -1,7 +1,5 @@
 """Tests that the dashboard's forms save stack changes as settings, which survive the next deploy."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Tests the dialog that upgrades the cluster."""
 
-from __future__ import annotations
-
 import json
 import re
 

@@ -1,7 +1,5 @@
 """Tests volume replicas in the dashboard. The responses about a lost writer are recorded from the in-memory API."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any

@@ -1,7 +1,5 @@
 """A small site that stores what visitors post, in a container with compose's labels until a stack adopts it."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import subprocess

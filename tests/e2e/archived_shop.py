@@ -1,7 +1,5 @@
 """The guide's project `shop` in a lab: PostgreSQL with a WAL archive, an app that depends on it, and a user's shell."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import subprocess

@@ -1,7 +1,5 @@
 """A cluster of one host that builds projects from folders and from git, and requests to their containers."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager

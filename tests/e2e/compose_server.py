@@ -1,7 +1,5 @@
 """A server on which real docker compose runs several projects beside a daemon. BusyBox stands in for their programs."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

@@ -1,7 +1,5 @@
 """Fixtures: a lab for all tests, and a cluster on it, which takes about 10 s to start and is shared."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

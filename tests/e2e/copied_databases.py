@@ -7,8 +7,6 @@ with open_site(folder) as site:
     load.settle("power cut")
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

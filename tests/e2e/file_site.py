@@ -1,7 +1,5 @@
 """A stack with durable responses on three hosts, for a test and a benchmark. nginx stores each PUT, without fsync."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path

@@ -8,8 +8,6 @@ with open_floating_site(folder, hosts=3) as site:
         print(client.wait_steady(since_s))
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence

@@ -5,8 +5,6 @@ with open_cluster(3, pack_checkout(tmp_path)) as lab:
     lab.machine(1).shell("hivemind node ls")
 """
 
-from __future__ import annotations
-
 import io
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The manual's commands on machines of `DebianLab`."""
 
-from __future__ import annotations
-
 import subprocess
 import tomllib
 from functools import cache

@@ -5,8 +5,6 @@ with Lab(3) as lab, LabCluster(lab, data_dir=tmp_path) as cluster:
     cluster.host(1).kill_host()
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal

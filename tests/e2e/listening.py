@@ -1,7 +1,5 @@
 """Records events from a WebSocket while a test runs."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from types import TracebackType

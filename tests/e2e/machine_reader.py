@@ -1,7 +1,5 @@
 """A reader follows pages of the guide on machines of `DebianLab`. The prompt of each command names its machine."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path

@@ -4,8 +4,6 @@ The site has a managed PostgreSQL with a synchronous standby, a fence and a WAL 
 server with a domain, a memory limit and no restart policy.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import time

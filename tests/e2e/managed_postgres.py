@@ -4,8 +4,6 @@ The database `db` has the layout of the official image. The application `web` ho
 reads, so that tests decide when the server is idle.
 """
 
-from __future__ import annotations
-
 import subprocess
 import time
 from collections.abc import Iterable, Iterator

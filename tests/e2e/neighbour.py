@@ -1,7 +1,5 @@
 """A machine in the lab's network that routes container addresses through a node."""
 
-from __future__ import annotations
-
 import socket
 import threading
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """The first half of `./scripts/install`, for the Python of virtual machines, on this machine's processor."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

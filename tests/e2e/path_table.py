@@ -4,8 +4,6 @@ There is a server on node 1 and a client on node 2 for each kind of protection. 
 The clients are these containers, programs on each node, and the test itself outside of the cluster.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Checks an installer's option `--pool-disk` on a machine of `DebianLab`. A loop device stands in for the disk."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import subprocess

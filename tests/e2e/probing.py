@@ -3,8 +3,6 @@
 They cost far less than a command in a container, and report how they failed.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Who reaches whom: connections between all containers of a cluster, by address, by virtual address and by name."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any

@@ -1,7 +1,5 @@
 """Checks an app's network: published ports, DNS names, and connections from containers and nodes."""
 
-from __future__ import annotations
-
 import socket
 from collections import Counter
 from collections.abc import Iterator, Sequence

@@ -3,8 +3,6 @@
 None of them needs the API for its repair, so that several can overlap, and take the majority away.
 """
 
-from __future__ import annotations
-
 import shutil
 import signal
 from collections.abc import Iterator

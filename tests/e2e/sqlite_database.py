@@ -1,7 +1,5 @@
 """The drill's database with SQLite in place of PostgreSQL: `nc` gives each connection a shell of sqlite3."""
 
-from __future__ import annotations
-
 import shutil
 import socket
 from contextlib import closing

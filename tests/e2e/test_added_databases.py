@@ -1,7 +1,5 @@
 """Tests added PostgreSQL, MariaDB and Redis databases on real hosts, reached through their URLs alone."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Tests how the daemon manages keepalived for a floating address, on two hosts."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the manual's page on floating addresses, and the refusal of addresses in use, on three hosts."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

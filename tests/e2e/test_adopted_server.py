@@ -1,7 +1,5 @@
 """Tests adopting a server's docker compose projects as stacks, and reverting one, with the guide's commands."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Tests `stack deploy --adopt` with real engines. `tests/sim/cluster/test_adoption_faults.py` interrupts each step."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests that data in an image's `VOLUME` and in anonymous volumes is never lost, on three real engines."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from pathlib import Path

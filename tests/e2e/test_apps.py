@@ -1,7 +1,5 @@
 """Tests deploying and inspecting apps on three engines, through any node."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests backup, restore and undo of a host path that a container keeps writing to, on Docker."""
 
-from __future__ import annotations
-
 import pytest
 import yaml
 

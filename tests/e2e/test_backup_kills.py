@@ -1,7 +1,5 @@
 """Tests SIGKILL at 30 random moments of backups, prunes and restores, with a real daemon on Docker."""
 
-from __future__ import annotations
-
 import hashlib
 import random
 import shutil

@@ -1,7 +1,5 @@
 """Tests that a real daemon completes a large backup on an unreliable store and uploads little data twice."""
 
-from __future__ import annotations
-
 import os
 import random
 import time

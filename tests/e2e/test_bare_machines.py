@@ -4,8 +4,6 @@ The commands are those of the README and the install page. Two things stand in f
 do not reach: apt's cache has the packages, and the image is loaded instead of pulled.
 """
 
-from __future__ import annotations
-
 import subprocess
 import time
 import urllib.request

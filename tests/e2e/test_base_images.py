@@ -1,7 +1,5 @@
 """Tests builds whose base images come from a registry that requires Bearer tokens, as Docker Hub does."""
 
-from __future__ import annotations
-
 import ctypes
 import gzip
 import json

@@ -1,7 +1,5 @@
 """Tests network isolation with a non-filtering bridge, flushed or missing rules, and starting containers."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any
 

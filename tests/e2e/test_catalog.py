@@ -1,7 +1,5 @@
 """Tests catalog templates in both formats on real hosts: install, HTTPS access, update and a power cut."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import time

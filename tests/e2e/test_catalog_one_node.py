@@ -1,7 +1,5 @@
 """Tests that a catalog install does what its plan shows, on a single Docker host."""
 
-from __future__ import annotations
-
 import json
 from contextlib import ExitStack
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests the lifecycle of a Helm chart with hooks, a network policy and an Ingress, on real engines."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import httpx2

@@ -1,7 +1,5 @@
 """Tests a node whose Docker uses the classic image store, as installations before Docker 29 do."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests client address preservation on `host` mode ports, and published ports over IPv6, from another machine."""
 
-from __future__ import annotations
-
 import socket
 import sys
 import threading

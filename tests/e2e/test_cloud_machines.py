@@ -4,8 +4,6 @@ The provider is a server on this machine. The test does what cloud-init would do
 and runs the commands. `ssh` is a program that enters the machine.
 """
 
-from __future__ import annotations
-
 import base64
 import gzip
 import json

@@ -1,7 +1,5 @@
 """Tests `hivemind cluster upgrade` on three installed machines with Docker, while each serves requests."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Tests a database run like its official image: non-root, with a read-only root and a volume per replica."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the network settings of containers in a cluster with an overlay."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -3,8 +3,6 @@
 No acknowledged row may be lost, and two servers must never run on the same data.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests container exits that Docker misses while containerd is down."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Iterator

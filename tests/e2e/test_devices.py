@@ -1,7 +1,5 @@
 """Tests GPU assignment from a generated CDI file, on a Docker with CDI support."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

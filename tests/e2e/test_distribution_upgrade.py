@@ -1,7 +1,5 @@
 """Tests that an upgraded node starts after a distribution upgrade removes its Python, under a real systemd."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests domain routing on three machines, where the proxies reach all replicas through the overlay."""
 
-from __future__ import annotations
-
 import re
 
 import httpx2

@@ -1,7 +1,5 @@
 """Tests the manual's downgrade to the last release, on a machine whose pool has the only copy of a volume."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

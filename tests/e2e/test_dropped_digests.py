@@ -1,7 +1,5 @@
 """Tests that a node gets an image from a peer when its digest can no longer be pulled."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 from itertools import product
 

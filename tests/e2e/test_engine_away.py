@@ -1,7 +1,5 @@
 """Tests engines that stop, hang or start after their daemon. Their replicas must not count as exited."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

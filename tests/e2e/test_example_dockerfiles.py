@@ -1,7 +1,5 @@
 """Tests building each Dockerfile of the manual's page on other languages, with Debian packages as base images."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -3,8 +3,6 @@
 Their replicas are moved to other nodes. When a node returns, it must remove its copies.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager

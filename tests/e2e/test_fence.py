@@ -1,7 +1,5 @@
 """Tests fencing of a volume's writer, on hosts with real engines."""
 
-from __future__ import annotations
-
 import signal
 import time
 

@@ -3,8 +3,6 @@
 `-s` shows the figures. A gap ends with the first request after which all are answered within a second.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import ssl

@@ -1,7 +1,5 @@
 """Tests stacks deployed from a real Gitea, on three machines with Docker and HAProxy, during leader failures."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 import time

@@ -4,8 +4,6 @@ The machines reach no other network. So they find the libraries in a folder and 
 domains end with `.test`, for which the cluster signs the certificates itself.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 from contextlib import contextmanager

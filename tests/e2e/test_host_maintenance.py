@@ -1,7 +1,5 @@
 """Tests that a database's protections recover automatically after host maintenance. `-s` shows the times."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import time

@@ -1,7 +1,5 @@
 """Tests app networking on hosts with a typical firewall, MTU and LAN configuration."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

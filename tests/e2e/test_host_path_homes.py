@@ -1,7 +1,5 @@
 """Tests that deploys, rebalancing and joins keep each service on the node with its host paths, on three hosts."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests that an image on one host is scanned on another host that has the vulnerability database."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

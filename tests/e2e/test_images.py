@@ -1,7 +1,5 @@
 """Tests that images built or pushed to the cluster run on all nodes, also after the loss of a holder."""
 
-from __future__ import annotations
-
 import base64
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests that stacks are restored without their registry, on both Docker image stores."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import random

@@ -3,8 +3,6 @@
 They do not reach PyPI, so pip and uv find the libraries in a folder.
 """
 
-from __future__ import annotations
-
 import secrets
 import subprocess
 from collections.abc import Iterator

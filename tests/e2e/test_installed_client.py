@@ -1,7 +1,5 @@
 """Tests that a client using only the installed wheel manages a stack and streams its events during a node failure."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

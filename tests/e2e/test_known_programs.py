@@ -1,7 +1,5 @@
 """Tests nginx, PostgreSQL and Redis run like their official images: non-root and with read-only roots."""
 
-from __future__ import annotations
-
 import secrets
 import subprocess
 from pathlib import Path

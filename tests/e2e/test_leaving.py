@@ -1,7 +1,5 @@
 """Tests `hivemind leave`: the node's replicas are moved, and it can rejoin as a new member."""
 
-from __future__ import annotations
-
 import pytest
 
 from runtime import labels

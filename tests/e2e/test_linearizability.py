@@ -1,7 +1,5 @@
 """Tests that the API of real daemons is linearizable under SIGKILL, SIGSTOP and packet loss."""
 
-from __future__ import annotations
-
 import os
 import random
 from collections.abc import Collection

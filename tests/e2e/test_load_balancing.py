@@ -1,7 +1,5 @@
 """Tests virtual addresses, published ports and network policies on three hosts."""
 
-from __future__ import annotations
-
 import socket
 from collections import Counter
 from collections.abc import Iterator

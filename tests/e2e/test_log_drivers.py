@@ -1,7 +1,5 @@
 """Tests following logs on engines whose log driver is not json-file."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

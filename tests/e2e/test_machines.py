@@ -4,8 +4,6 @@ Each kind of machine has a cluster of two hosts. Its tests build on each other, 
 CI has these operations on the default engine, and the containerd image store in test_dropped_digests.py.
 """
 
-from __future__ import annotations
-
 import re
 import signal
 from collections.abc import Callable, Iterator

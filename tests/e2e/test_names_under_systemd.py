@@ -1,7 +1,5 @@
 """Tests the DNS standby with the real systemd unit, on a separate Debian machine."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

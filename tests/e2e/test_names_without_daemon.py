@@ -3,8 +3,6 @@
 Each look-up is a single query, so that a lost one is a failure and not only a delay.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Iterator

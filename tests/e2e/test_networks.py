@@ -1,7 +1,5 @@
 """Tests network isolation between two compose projects, on three hosts."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests that jobs and one-off containers run the newly built release, on real engines."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -4,8 +4,6 @@ The base image is made from the Debian of tests/lab, since the machines do not r
 packages in its cache.
 """
 
-from __future__ import annotations
-
 import subprocess
 import urllib.request
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 Prints how long it takes until its replicas run elsewhere, with the presets `lan` (the default) and `local`.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from functools import partial

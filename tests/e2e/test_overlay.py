@@ -1,7 +1,5 @@
 """Tests the overlay network: cross-node connections and DNS, self-repair, and encryption."""
 
-from __future__ import annotations
-
 import socket
 import sys
 from pathlib import Path

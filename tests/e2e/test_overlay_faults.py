@@ -3,8 +3,6 @@
 These tests take long, and have the marker `soak`. They print the measured times.
 """
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Callable, Iterator

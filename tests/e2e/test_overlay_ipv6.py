@@ -3,8 +3,6 @@
 This test takes long, and has the marker `soak`.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests recovery of a stack with PostgreSQL and uploads after node losses, using only the commands Hivemind prints."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import time

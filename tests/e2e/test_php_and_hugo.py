@@ -1,7 +1,5 @@
 """Tests the generated Dockerfiles for PHP and Hugo, by building them on a real engine and requesting their sites."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

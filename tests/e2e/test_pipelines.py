@@ -1,7 +1,5 @@
 """Tests pipelines on three engines: from a push to running replicas under load, and the isolation of failing runs."""
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import json

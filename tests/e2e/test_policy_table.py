@@ -5,8 +5,6 @@ table. The expected value of a cell is computed from the policies by `allowed`, 
 These tests take long, and have the marker `soak`.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor

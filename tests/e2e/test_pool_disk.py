@@ -3,8 +3,6 @@
 In CI, test_install_from_clone.py makes the same checks with `./scripts/install`, which runs this script.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from tests.e2e.installed import PASSWORD, install, pack_checkout

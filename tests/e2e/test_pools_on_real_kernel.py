@@ -3,8 +3,6 @@
 The virtual machine gets this checkout, its Python and its packages at the same paths, and runs pytest without Docker.
 """
 
-from __future__ import annotations
-
 import shlex
 import sys
 import sysconfig

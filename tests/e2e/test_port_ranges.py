@@ -1,7 +1,5 @@
 """Tests large port ranges on Docker hosts, forwarded by the kernel."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.e2e.lab_cluster import LabCluster

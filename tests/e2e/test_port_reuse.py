@@ -1,7 +1,5 @@
 """Tests that clients that reuse their ports lose no connection when Docker cleans up after a replica."""
 
-from __future__ import annotations
-
 import random
 import socket
 import threading

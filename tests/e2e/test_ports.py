@@ -3,8 +3,6 @@
 A firewall drops the published ports on one node, as ufw would.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor

@@ -3,8 +3,6 @@
 The soaks in test_postgres_faults.py have the other faults, versions and sizes.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from pathlib import Path

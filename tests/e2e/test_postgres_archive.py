@@ -1,7 +1,5 @@
 """Tests a WAL archive on a real S3 server that has damaged objects or hangs."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from datetime import UTC, datetime

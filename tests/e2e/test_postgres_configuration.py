@@ -3,8 +3,6 @@
 tests/runtime/databases/test_guarantees.py has every setting and layout, against a server without a cluster.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests that a plain PostgreSQL replays the WAL from `backup export`, with the manual's commands."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

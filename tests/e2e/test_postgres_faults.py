@@ -4,8 +4,6 @@ After each fault, `Load.settle` checks that no acknowledged row is lost, and tha
 the figures. HIVEMIND_POWER_CUTS, HIVEMIND_RESTORES and HIVEMIND_UPGRADE_MB set the sizes.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import time

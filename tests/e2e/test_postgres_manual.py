@@ -1,7 +1,5 @@
 """Tests the commands of the manual's PostgreSQL pages on three hosts, and then on three new ones."""
 
-from __future__ import annotations
-
 import time
 from datetime import datetime
 from pathlib import Path

@@ -3,8 +3,6 @@
 A person takes a while between two commands. In that time, an empty database is archived and backed up like any other.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 import time

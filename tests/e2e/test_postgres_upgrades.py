@@ -1,7 +1,5 @@
 """Tests major PostgreSQL upgrades of a compose project with custom configuration and dependent services."""
 
-from __future__ import annotations
-
 import json
 import re
 import time

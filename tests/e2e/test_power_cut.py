@@ -1,7 +1,5 @@
 """Tests a power cut of all hosts, after which only one restarts."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -5,8 +5,6 @@ The tests of a machine run in this order, and each needs the ones before it. The
 on a laptop.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -3,8 +3,6 @@
 The machines are pid namespaces, in which `systemctl reboot` ends only the namespace's own first process.
 """
 
-from __future__ import annotations
-
 import subprocess
 import time
 from pathlib import Path

@@ -3,8 +3,6 @@
 The host itself has hard limits, so the hogs cannot harm this machine even if the reserve fails.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

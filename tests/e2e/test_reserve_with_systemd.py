@@ -1,7 +1,5 @@
 """Tests the system reserve under systemd, while the engine's cgroup driver changes from cgroupfs to systemd."""
 
-from __future__ import annotations
-
 import shlex
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests restarts of daemons and engines."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 from typing import Any

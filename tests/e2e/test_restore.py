@@ -1,7 +1,5 @@
 """Tests restoring a cluster from its backup on the same hosts, following the manual."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from pathlib import Path

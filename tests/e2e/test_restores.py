@@ -1,7 +1,5 @@
 """Tests stack restores with every kind of stack data, on Docker, btrfs, PostgreSQL and Garage."""
 
-from __future__ import annotations
-
 import json
 import shlex
 

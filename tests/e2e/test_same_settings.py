@@ -1,7 +1,5 @@
 """Tests that machines with the same settings bootstrap exactly one cluster, in any start order and despite faults."""
 
-from __future__ import annotations
-
 import random
 import secrets
 import signal

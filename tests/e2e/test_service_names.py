@@ -1,7 +1,5 @@
 """Tests service DNS names on real engines, with an nginx that resolves its upstream only once."""
 
-from __future__ import annotations
-
 import re
 import threading
 from collections import Counter

@@ -1,7 +1,5 @@
 """Tests nodes in different networks, one of them behind 1:1 NAT on a link with Tailscale's MTU."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests replicas with sidecars in a real cluster: their shared network, also after a machine restart."""
 
-from __future__ import annotations
-
 import httpx2
 import pytest
 

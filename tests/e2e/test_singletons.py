@@ -1,7 +1,5 @@
 """Tests on real engines that a singleton stops before its successor starts, unlike a server without ports."""
 
-from __future__ import annotations
-
 import re
 import time
 

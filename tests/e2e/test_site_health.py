@@ -3,8 +3,6 @@
 `-s` shows how long each took to be shown.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import time

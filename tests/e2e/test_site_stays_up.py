@@ -4,8 +4,6 @@ HIVEMIND_SITE_FAULTS chooses the cases of `test_the_site_survives_each_database_
 HIVEMIND_SITE_SECONDS are for `test_the_site_survives_random_fault_histories`.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import re

@@ -1,7 +1,5 @@
 """Tests that encrypted backups fit the smallest supported server, and that an OOM kill raises an alert."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from pathlib import Path

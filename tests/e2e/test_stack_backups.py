@@ -1,7 +1,5 @@
 """Tests each consistency method of the backup policy, on containers that keep writing."""
 
-from __future__ import annotations
-
 import shutil
 import time
 from functools import partial

@@ -1,7 +1,5 @@
 """Tests stack settings with real containers and proxies, including deploys by the 0.6.0 CLI."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests deploying a compose project on real engines until it serves requests."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import httpx2

@@ -1,7 +1,5 @@
 """Tests a pooled volume on a host with a real engine that loses power and its volume records."""
 
-from __future__ import annotations
-
 import pytest
 
 from runtime import labels

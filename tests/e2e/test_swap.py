@@ -3,8 +3,6 @@
 The tests share one cluster, which starts on the last release.
 """
 
-from __future__ import annotations
-
 import json
 import shlex
 import time

@@ -3,8 +3,6 @@
 Builds and quotas are checked here, too, because both need engines.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import re

@@ -1,7 +1,5 @@
 """Tests every traffic path (`path_table`) over every transport between nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

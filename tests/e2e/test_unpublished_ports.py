@@ -1,7 +1,5 @@
 """Tests that a neighbour routing to container addresses reaches only published ports, unless it is allowed."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

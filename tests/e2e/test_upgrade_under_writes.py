@@ -1,7 +1,5 @@
 """Tests upgrades from a release under systemd, while an app acknowledges writes to a replicated volume."""
 
-from __future__ import annotations
-
 import itertools
 import threading
 import time

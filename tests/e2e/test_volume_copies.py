@@ -3,8 +3,6 @@
 The soak tests cover other faults.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -4,8 +4,6 @@ After each fault, `Load.settle` checks that the databases are sound, that no mor
 two writers never answered.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Iterator

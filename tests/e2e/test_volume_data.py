@@ -3,8 +3,6 @@
 The app's rows are the lines of a file. The tests change the cluster's members, so each has a cluster of its own.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 import shutil

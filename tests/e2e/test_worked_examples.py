@@ -1,7 +1,5 @@
 """Tests the manual's machine outage examples, on three hosts with Docker and a real PostgreSQL."""
 
-from __future__ import annotations
-
 import re
 import socket
 import ssl

@@ -5,8 +5,6 @@ five times a second over one connection with libpq's defaults, and answers with 
 connection only waits. Redis has an anonymous volume, and nginx a folder with a photo.
 """
 
-from __future__ import annotations
-
 import itertools
 import socket
 import threading

@@ -5,8 +5,6 @@
 Three consensus-only processes run on loopback. A client at each of the two remaining nodes writes without a pause.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import statistics

@@ -1,7 +1,5 @@
 """Faults for a cluster of real processes while clients read and write. Each fault undoes its effects at its end."""
 
-from __future__ import annotations
-
 import random
 import signal
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """Histories of reads and writes of the Raft log's test registers, and a check whether they are linearizable."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field

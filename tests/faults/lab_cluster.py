@@ -1,7 +1,5 @@
 """A cluster on the hosts of a lab (tests/lab), with small disks and a network that can be cut, lossy or slow."""
 
-from __future__ import annotations
-
 import random
 import signal
 from collections.abc import Iterator

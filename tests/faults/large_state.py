@@ -3,8 +3,6 @@
 python -m tests.faults.large_state [--megabytes 100] [--away 100000]
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import statistics

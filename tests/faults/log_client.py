@@ -1,7 +1,5 @@
 """A client for one `log_node` that sends concurrent requests over one connection."""
 
-from __future__ import annotations
-
 import itertools
 from types import TracebackType
 from typing import Any, Self

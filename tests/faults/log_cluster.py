@@ -7,8 +7,6 @@
 All processes end with the block.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import random

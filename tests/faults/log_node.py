@@ -7,8 +7,6 @@ A request is ``[number, operation, *arguments]``, its response ``[number, status
 ``refused`` (certainly not performed) or ``unknown``.
 """
 
-from __future__ import annotations
-
 import json
 import random
 import resource

@@ -1,7 +1,5 @@
 """The long form of the fault tests: see scripts/soak."""
 
-from __future__ import annotations
-
 import argparse
 import os
 import random

@@ -1,7 +1,5 @@
 """A cluster of real processes grows and shrinks between 1 and 5 nodes while clients read and write at all nodes."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 

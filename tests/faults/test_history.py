@@ -1,7 +1,5 @@
 """The linearizability checker: known histories, and a comparison with a search through all orders."""
 
-from __future__ import annotations
-
 import itertools
 import math
 import random

@@ -1,7 +1,5 @@
 """The linearizability checker with versioned registers: known histories, and a comparison with an exhaustive search."""
 
-from __future__ import annotations
-
 import itertools
 import math
 import random

@@ -1,7 +1,5 @@
 """Short rounds of faults on three and five real processes; scripts/soak runs the long form."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -4,8 +4,6 @@ Reads and writes of registers are checked for linearizability. Each name is crea
 refused creation, or a deleted name that reappears, reveals a duplicated write.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 import random

@@ -1,7 +1,5 @@
 """Tests that every parser rejects small documents that expand excessively, before expanding them."""
 
-from __future__ import annotations
-
 import ast
 import gzip
 import io

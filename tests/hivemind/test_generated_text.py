@@ -1,7 +1,5 @@
 """Tests that user text is escaped in mail, syslog messages, YAML and container resolver files."""
 
-from __future__ import annotations
-
 import email
 import email.policy
 import re

@@ -3,8 +3,6 @@
 Expected values come from `helm template` with `fromYaml` and `toYaml`.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

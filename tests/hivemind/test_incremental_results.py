@@ -4,8 +4,6 @@ Each follower sees the same random history. It misses some states, as a slow loo
 snapshots, also older ones.
 """
 
-from __future__ import annotations
-
 import random
 from functools import cache
 

@@ -3,8 +3,6 @@
 Each field is tried in turn, through the API, the state machine, the scheduler, and the pure parts of a node.
 """
 
-from __future__ import annotations
-
 import gc
 import sys
 import time

@@ -1,7 +1,5 @@
 """Tests imports when user modules with the names of Hivemind's packages are next to a program or on PYTHONPATH."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Fixtures: clusters of daemons with the process engine."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

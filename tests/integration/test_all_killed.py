@@ -1,7 +1,5 @@
 """Tests recovery after all daemons are killed with SIGKILL at the same time and restarted."""
 
-from __future__ import annotations
-
 import os
 import signal
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests serving the dashboard and the API at a domain, with the real HAProxy and an ACME certificate."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import ssl

@@ -1,7 +1,5 @@
 """Tests that a build on a real engine cannot use another namespace's image, however its Dockerfile refers to it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import httpx2

@@ -1,7 +1,5 @@
 """Tests images that a real engine builds from other services' images and from git repositories."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests CA rotation on three nodes under load: no request fails, pinned clients switch, and the old CA is rejected."""
 
-from __future__ import annotations
-
 import itertools
 import socket
 import ssl

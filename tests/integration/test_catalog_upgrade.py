@@ -1,7 +1,5 @@
 """Tests upgrading a catalogue app whose image tag changes in a registry, on a real daemon with Docker."""
 
-from __future__ import annotations
-
 import secrets
 from pathlib import Path
 

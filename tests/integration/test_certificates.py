@@ -1,7 +1,5 @@
 """Tests that domains get ACME certificates on every node, also when the node that ordered them is lost."""
 
-from __future__ import annotations
-
 import os
 import socket
 import ssl

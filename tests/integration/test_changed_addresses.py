@@ -1,7 +1,5 @@
 """Tests real daemons at new addresses: a cloned node is rejected, and a cluster recovers after all addresses change."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests the CLI against real daemons: exit codes, output and the stored token."""
 
-from __future__ import annotations
-
 import fcntl
 import json
 import os

@@ -1,7 +1,5 @@
 """Tests cloud machines on EC2, simulated by moto. The request goes to a follower, and the leader calls the provider."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests pushing, building, deploying and removing images in the cluster's registry with the CLI."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests starting and stopping daemons, and leaving a cluster."""
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

@@ -6,8 +6,6 @@ nodes must not be affected. With the original files, the node must work as befor
     ./scripts/test --soak tests/integration/test_damaged_disk.py
 """
 
-from __future__ import annotations
-
 import shutil
 import sys
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Tests that real daemons detect and rebuild a corrupted volume replica, also in pools of the last release."""
 
-from __future__ import annotations
-
 import json
 import os
 import sys

@@ -1,8 +1,6 @@
 """Tests the database dump presets with real databases, on a real daemon with Docker, through the CLI."""
 
 # ruff: noqa: F811 - the fixtures are imported
-from __future__ import annotations
-
 import json
 import time
 from typing import Any

@@ -3,8 +3,6 @@
 Uses a real daemon and engine.
 """
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests read-after-write consistency across nodes."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Callable

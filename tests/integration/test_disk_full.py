@@ -1,7 +1,5 @@
 """Tests a full disk: writes fail with a specific code, reads work, no replicas are placed, and the node recovers."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import httpx2

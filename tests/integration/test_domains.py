@@ -1,7 +1,5 @@
 """Tests that domains on three nodes serve constant requests while replicas, nodes and settings change."""
 
-from __future__ import annotations
-
 import json
 import signal
 import ssl

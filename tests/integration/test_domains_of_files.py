@@ -1,7 +1,5 @@
 """Tests domains defined in other tools' files: a Compose file for Traefik, and an Ingress with its certificate."""
 
-from __future__ import annotations
-
 import base64
 import ssl
 import time

@@ -1,7 +1,5 @@
 """Tests scheduled dumps on real daemons, requested through a node that does not run the app."""
 
-from __future__ import annotations
-
 import gzip
 from pathlib import Path
 

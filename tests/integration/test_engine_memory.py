@@ -1,7 +1,5 @@
 """Tests that a node remembers its engine and does not fall back to the process engine when Docker starts late."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

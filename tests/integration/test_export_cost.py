@@ -1,7 +1,5 @@
 """Tests the resource cost of exporting metrics, traces and logs of 300 containers."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 

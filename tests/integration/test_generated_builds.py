@@ -1,7 +1,5 @@
 """Tests deploying projects without a Compose file on a real engine, from git and from a folder."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Tests stack deploys from a git repository over HTTPS, with a real daemon, its child process and a real engine."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Tests that global apps run one replica on each node except drained nodes."""
 
-from __future__ import annotations
-
 import httpx2
 import pytest
 

@@ -1,7 +1,5 @@
 """Tests the commands of the data guides, with a real PostgreSQL on one node with Docker and a storage pool."""
 
-from __future__ import annotations
-
 import re
 import secrets
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Tests the commands of the guides on git, jobs, Kubernetes and clouds. A real Gitea replaces GitHub."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterator

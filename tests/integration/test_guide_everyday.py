@@ -3,8 +3,6 @@
 Images of busybox stand in for nginx, PostgreSQL and the shop, and registries of the tests for the public ones.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from itertools import pairwise
 from pathlib import Path

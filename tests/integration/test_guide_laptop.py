@@ -1,7 +1,5 @@
 """Tests the commands of the laptop guide, and CLI use from simulated macOS and Windows."""
 
-from __future__ import annotations
-
 import json
 import re
 import signal

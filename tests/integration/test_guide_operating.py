@@ -1,7 +1,5 @@
 """Tests the commands of the guides on operating a cluster: a public server, machines, alerts and users."""
 
-from __future__ import annotations
-
 import re
 import threading
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """Tests the history that nodes keep: logs of removed replicas, and recent resource usage."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.support.apps import NOT_YET, delete, deploy

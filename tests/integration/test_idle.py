@@ -1,7 +1,5 @@
 """Tests the CPU and memory usage of an idle daemon."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from itertools import pairwise

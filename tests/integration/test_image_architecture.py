@@ -1,7 +1,5 @@
 """Tests deploying an image of another CPU architecture on a real engine."""
 
-from __future__ import annotations
-
 import secrets
 from pathlib import Path
 

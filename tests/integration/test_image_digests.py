@@ -1,7 +1,5 @@
 """Tests that image tags are resolved to digests at deploy time, using a registry in which a tag changes."""
 
-from __future__ import annotations
-
 import platform
 import secrets
 from pathlib import Path

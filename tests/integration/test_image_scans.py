@@ -1,7 +1,5 @@
 """Tests image scans in a cluster in which only one node has Trivy, and a policy that blocks a deploy."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Tests joining a cluster as a real process: exit status, a signal while waiting, and IPv4 and IPv6 addresses."""
 
-from __future__ import annotations
-
 import random
 import re
 import secrets

@@ -3,8 +3,6 @@
 ./scripts/test --soak tests/integration/test_large_files.py
 """
 
-from __future__ import annotations
-
 import json
 import threading
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Tests that data outside a volume is reported on a real engine, and that the suggested commands preserve it."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterator

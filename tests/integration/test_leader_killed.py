@@ -1,7 +1,5 @@
 """Tests killing the leader with SIGKILL while clients write through the other nodes."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from functools import partial

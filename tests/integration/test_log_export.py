@@ -1,7 +1,5 @@
 """Tests that all log lines of busy containers reach a target that is temporarily unreachable or slow."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Iterator

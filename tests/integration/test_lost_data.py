@@ -1,7 +1,5 @@
 """Tests the commands of the manual's page on failed machines, on real daemons."""
 
-from __future__ import annotations
-
 import shutil
 import tarfile
 from pathlib import Path

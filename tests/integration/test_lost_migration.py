@@ -1,7 +1,5 @@
 """Tests that a migration runs once although its node's daemon is killed."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests recovering a lost server from its bucket, with real daemons that run in sequence and then concurrently."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import time

@@ -1,7 +1,5 @@
 """Tests that clients that send malformed data or send slowly affect neither the daemon nor other clients."""
 
-from __future__ import annotations
-
 import os
 import random
 import socket

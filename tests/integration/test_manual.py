@@ -1,7 +1,5 @@
 """Tests that each command in the manual succeeds on a cluster and prints the documented output."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, nullcontext

@@ -3,8 +3,6 @@
 Registries and git servers of the tests stand in for the public ones.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests that a namespace member can access neither a node's files nor its local servers, on a real engine."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests that a daemon's memory stays constant while objects with new names are created and deleted."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import statistics

@@ -1,7 +1,5 @@
 """Tests that an upgrade loses no rows of databases whose `PGDATA` got a secret reference in version 0.7.0."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

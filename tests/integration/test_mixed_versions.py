@@ -1,7 +1,5 @@
 """Tests that each node reaches the containers, images and volumes of old and new nodes during a rolling upgrade."""
 
-from __future__ import annotations
-
 import itertools
 import sys
 import threading

@@ -1,7 +1,5 @@
 """Tests connection resets and address changes on real daemons, each in its own network namespace."""
 
-from __future__ import annotations
-
 import socket
 import sys
 import time

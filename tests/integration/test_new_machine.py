@@ -1,7 +1,5 @@
 """Tests that a new machine downloads the program from a node and verifies that the node belongs to the cluster."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

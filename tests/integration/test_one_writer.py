@@ -4,8 +4,6 @@ The program of these tests ends slowly, and logs its start and its end. It is up
 again.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests that the CLI fails over to another real daemon when the daemon of its login is killed."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Tests leader election on slow disks, and the quorum loss alert from the survivor of two real daemons."""
 
-from __future__ import annotations
-
 import json
 import sys
 import threading

@@ -1,7 +1,5 @@
 """Tests a pipeline with an HTTPS repository and a real engine: a failing test, a push that fixes it, and an update."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

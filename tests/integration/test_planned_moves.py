@@ -1,7 +1,5 @@
 """Tests every kind of planned move of a continuously writing database, on real daemons with real storage pools."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

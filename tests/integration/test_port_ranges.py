@@ -1,7 +1,5 @@
 """Tests large port ranges on the process engine, where the daemons forward every port themselves."""
 
-from __future__ import annotations
-
 import resource
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests one of three machines restarting alone after a power cut."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

@@ -1,7 +1,5 @@
 """Tests pull request previews with a real Gitea, a real daemon and a real engine."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.hivemind.manual.followed import pages

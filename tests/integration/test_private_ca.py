@@ -1,7 +1,5 @@
 """Tests that one setting adds a private CA to all outgoing connections, and that each reports a missing CA."""
 
-from __future__ import annotations
-
 import ssl
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests that a task with a private image reports missing credentials and starts after `registry login`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests mounts of a Compose project's folder, from the CLI to the container's file system, on both engines."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Tests replicating a volume, losing its writer and promoting the replica, on real daemons with real storage pools."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

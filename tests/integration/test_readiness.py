@@ -1,7 +1,5 @@
 """Tests rollouts of an app whose replicas start slowly and report their readiness."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

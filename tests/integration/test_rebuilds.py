@@ -1,7 +1,5 @@
 """Tests which services a rebuild restarts, which secrets it exposes, and what it leaves on disk, on a real engine."""
 
-from __future__ import annotations
-
 import json
 import os
 import secrets

@@ -3,8 +3,6 @@ intact.
 """
 
 # ruff: noqa: F811 - the fixtures are imported
-from __future__ import annotations
-
 import re
 import time
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Tests that restoring a node's data directory to an earlier state loses no cluster data and raises an alert."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

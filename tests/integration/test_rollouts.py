@@ -1,7 +1,5 @@
 """Tests repeated rollouts on real daemons, for scripts/rollouts: under load, and with the leader killed."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Tests the two-factor authentication (2FA) commands against a real daemon."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Tests secrets from the API to the container on both engines: rotation, rollback, restarts, and absence of leaks."""
 
-from __future__ import annotations
-
 import subprocess
 import time
 from collections.abc import Iterator

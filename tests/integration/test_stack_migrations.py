@@ -1,7 +1,5 @@
 """Tests a stack with a migration on Docker through an update, a failed migration, a repeated deploy and a stop."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.cluster import Cluster

@@ -1,7 +1,5 @@
 """Tests that stacks that version 0.6.0 left rolled back or mid-deploy survive a rolling upgrade."""
 
-from __future__ import annotations
-
 import sys
 
 import pytest

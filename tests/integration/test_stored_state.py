@@ -1,7 +1,5 @@
 """Tests that data-dirs and backups of released versions are read completely."""
 
-from __future__ import annotations
-
 import json
 import re
 import sys

@@ -1,7 +1,5 @@
 """Tests TLS on the API port, and replacing certificates while the daemon runs."""
 
-from __future__ import annotations
-
 import os
 import re
 import socket

@@ -1,7 +1,5 @@
 """Tests that a deploy sent to a follower forms one trace, from the request to healthy replicas on all nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from threading import Thread

@@ -1,7 +1,5 @@
 """Tests rolling upgrades, in which features of the new version are refused until all nodes run it."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from functools import partial

@@ -1,7 +1,5 @@
 """Tests a rolling upgrade from 0.5.0, whose client drives deploys, while its CLI is deploying a stack."""
 
-from __future__ import annotations
-
 import json
 import signal
 import subprocess

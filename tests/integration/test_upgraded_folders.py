@@ -1,7 +1,5 @@
 """Tests a project's mounted folders and files on a node of version 0.8.0, before and after its upgrade."""
 
-from __future__ import annotations
-
 import json
 import random
 

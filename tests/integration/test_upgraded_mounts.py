@@ -1,7 +1,5 @@
 """Tests that mounts of version 0.8.0 keep their data in a rolling upgrade, and that its CLI keeps its exit codes."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Tests that stacks of version 0.7.0 keep their containers, settings, history and backups in a rolling upgrade."""
 
-from __future__ import annotations
-
 import json
 import re
 

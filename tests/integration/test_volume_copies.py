@@ -3,8 +3,6 @@
 HIVEMIND_MOVED_MIB sets the volume's size.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import re

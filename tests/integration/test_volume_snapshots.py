@@ -1,7 +1,5 @@
 """Tests moving a volume into the storage pool during writes, and reverting volumes to pre-update snapshots."""
 
-from __future__ import annotations
-
 import json
 import re
 

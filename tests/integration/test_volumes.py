@@ -4,8 +4,6 @@ A restore is complete or changes nothing. Scheduled backups continue under a new
 complete or absent.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import random

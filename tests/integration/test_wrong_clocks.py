@@ -1,7 +1,5 @@
 """Tests that 30 seconds of a wrong clock cause no lasting damage, on real daemons with libfaketime."""
 
-from __future__ import annotations
-
 import shutil
 import sysconfig
 import time

@@ -1,7 +1,5 @@
 """Tests updates with wrong ports and late crashes of real programs, on both engines."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Records the packets on all interfaces of lab machines, loopback too."""
 
-from __future__ import annotations
-
 import base64
 import subprocess
 import sys

@@ -4,8 +4,6 @@ Version 1 (a hierarchy per controller) and version 2 (one hierarchy) differ in h
 `find_cgroups()` selects the version that this machine uses.
 """
 
-from __future__ import annotations
-
 import os
 from abc import ABC, abstractmethod
 from contextlib import suppress

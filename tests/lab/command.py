@@ -18,8 +18,6 @@ ENGINE is one of {engines}.
 Set LAB_PREFIX, LAB_NET and LAB_ROOT to run several labs.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Callable

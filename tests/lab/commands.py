@@ -1,7 +1,5 @@
 """Runs programs on this machine, and inspects and signals its processes."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Gives each host of a lab CPU times of its own, as LXCFS does. Otherwise, all hosts report the whole machine's."""
 
-from __future__ import annotations
-
 import os
 import threading
 import time

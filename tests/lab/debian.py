@@ -9,8 +9,6 @@ debootstrap at the first use and kept in the user's cache. The machines do not r
 packages that `DOWNLOADED` names, with their dependencies, in apt's cache.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import shutil

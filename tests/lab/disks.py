@@ -4,8 +4,6 @@ All work here runs on this machine's processor, in a chroot: an emulated one tak
 are kept in the user's cache (`~/.cache/hivemind/virtual`, about 1 GB each).
 """
 
-from __future__ import annotations
-
 import fcntl
 import hashlib
 import os

@@ -11,8 +11,6 @@ As a program, this prints two lines about the default engine: its daemon.json, a
 which is empty for the installed one.
 """
 
-from __future__ import annotations
-
 import fcntl
 import json
 import os

@@ -4,8 +4,6 @@ It does what `nsenter` does, but executes no new program, so that a fork server'
 CGROUP_FILES is a glob pattern on the host.
 """
 
-from __future__ import annotations
-
 import ctypes
 import glob
 import os

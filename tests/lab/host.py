@@ -1,7 +1,5 @@
 """One host of the lab: namespaces that look like a separate machine, its engine, and fault injection."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

@@ -3,8 +3,6 @@
 The defaults cause fewer problems than a typical machine does. `COMMON` is a machine as distributions install it.
 """
 
-from __future__ import annotations
-
 import enum
 from dataclasses import dataclass
 

@@ -9,8 +9,6 @@ Requires root and the Debian packages docker.io, containerd, runc, iptables, nft
 busybox-static; `delay` also gcc and libnetfilter-queue-dev. A lab takes about 2 s to start, and 110 MB per host.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import sys

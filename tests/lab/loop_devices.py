@@ -3,8 +3,6 @@
 The hosts share this machine's kernel, which would otherwise write their caches out when they end.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import struct

@@ -1,7 +1,5 @@
 """The names, addresses and directory of a lab, by which several labs on one machine are kept apart."""
 
-from __future__ import annotations
-
 import os
 import secrets
 import tempfile

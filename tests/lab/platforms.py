@@ -1,7 +1,5 @@
 """Programs of other platforms than the lab's: those of the newest server images, and Python on arm64."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A program that runs on a host of the lab."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Mapping, Sequence
 from pathlib import Path

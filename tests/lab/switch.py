@@ -1,8 +1,6 @@
 """The lab's network: a switch (a bridge in its own namespace) to which all hosts are connected, with fault
 injection."""
 
-from __future__ import annotations
-
 import re
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """The hosts' networks are configured as requested, also after a power failure."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

@@ -1,7 +1,5 @@
 """The lab itself: its hosts are separate, its faults work, and it cleans up."""
 
-from __future__ import annotations
-
 import signal
 import socket
 import time

@@ -9,8 +9,6 @@ qemu's guest agent, which no firewall closes. If KVM is missing or fails, or wit
 is emulated, and ten times as slow: do in `prepare` whatever needs no kernel.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import os

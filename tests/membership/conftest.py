@@ -1,7 +1,5 @@
 """Fixtures for the tests of membership: a single pure core, and a cluster of drivers in memory."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Push-pull: joining, repair of what gossip has missed, and exchanges with dead members."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

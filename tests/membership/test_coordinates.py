@@ -1,7 +1,5 @@
 """Network coordinates (Vivaldi, SIGCOMM 2004; Serf's `coordinate`)."""
 
-from __future__ import annotations
-
 import math
 import random
 import struct

@@ -1,7 +1,5 @@
 """The driver under virtual time, over networks in memory."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

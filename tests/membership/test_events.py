@@ -1,7 +1,5 @@
 """User events reach all members once, also those that gossip has missed, and travel after news."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Any sequence of valid inputs causes no crash, and keeps packets, memory and the member table within their limits."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Rounds of gossip, the limits of packets, vitals, and leaving."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Rotation of a whole cluster's keys, under virtual time."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The failure detector (SWIM §3, §4.3; Lifeguard §IV-A, §IV-C)."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The core imports no trio, socket, time or random, directly or through others of its modules."""
 
-from __future__ import annotations
-
 import ast
 from pathlib import Path
 

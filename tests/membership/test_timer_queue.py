@@ -1,7 +1,5 @@
 """The driver's timers, also after a pause of the process."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

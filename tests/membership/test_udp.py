@@ -1,7 +1,5 @@
 """A few drivers over real UDP on loopback, with the `local` preset and real time."""
 
-from __future__ import annotations
-
 import os
 import random
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Claims, refutations, floors and conflicts (SWIM §4.2)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Builds agents and volume providers, with test doubles for the dependencies that a test does not pass."""
 
-from __future__ import annotations
-
 import time
 from contextlib import nullcontext
 from functools import partial

@@ -1,7 +1,5 @@
 """An in-memory container engine without threads and sockets, so that it works with trio's MockClock."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager

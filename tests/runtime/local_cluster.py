@@ -1,7 +1,5 @@
 """A cluster's state without a cluster: one state machine, to which commands are applied at once."""
 
-from __future__ import annotations
-
 import trio
 
 from consensus.commands import (

@@ -1,7 +1,5 @@
 """In-memory peer channels between nodes in one process."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from typing import Any

@@ -1,7 +1,5 @@
 """A cluster of one node with a real engine."""
 
-from __future__ import annotations
-
 import uuid
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager

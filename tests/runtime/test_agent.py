@@ -1,7 +1,5 @@
 """Tests the node agent with an in-memory engine, under virtual time."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 

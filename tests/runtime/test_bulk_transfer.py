@@ -1,7 +1,5 @@
 """Tests bulk transfers in worker threads: stalled connections, errors and cancellation."""
 
-from __future__ import annotations
-
 import os
 import socket
 from collections.abc import Iterator

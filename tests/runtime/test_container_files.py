@@ -1,7 +1,5 @@
 """Tests the mounts and scratch directories of containers, with real engines."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

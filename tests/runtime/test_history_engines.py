@@ -1,7 +1,5 @@
 """Tests that the usage metrics and logs of real containers are retained."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

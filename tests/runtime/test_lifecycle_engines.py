@@ -1,7 +1,5 @@
 """Tests health checks and lifecycle hooks in containers of real engines."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

@@ -1,7 +1,5 @@
 """Tests the OOM scores of the daemon and its children. A score below 0 needs a capability that tests may lack."""
 
-from __future__ import annotations
-
 import ast
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Tests the pre-stop hook, with an in-memory engine under virtual time."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 from trio.testing import MockClock

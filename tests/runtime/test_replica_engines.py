@@ -1,7 +1,5 @@
 """Tests replicas with init containers and sidecars on real engines."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

@@ -1,7 +1,5 @@
 """Tests that user-supplied URLs cannot reach the node itself (SSRF protection)."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer

@@ -1,7 +1,5 @@
 """Tests that Hivemind works on conda's and uv's Python builds, which lack parts of the standard library."""
 
-from __future__ import annotations
-
 import ast
 import os
 import re

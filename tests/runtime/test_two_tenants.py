@@ -4,8 +4,6 @@ The writes pass the real routes, state machine and agent. `tests/runtime/network
 property for names and ports.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

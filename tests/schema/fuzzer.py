@@ -1,7 +1,5 @@
 """Runs schemathesis, and decides which responses it accepts."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Hooks for schemathesis: they limit generated replicas to what the machine can run, and insert existing names."""
 
-from __future__ import annotations
-
 import json
 import os
 from typing import Any

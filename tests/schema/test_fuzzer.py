@@ -1,7 +1,5 @@
 """The fuzzer fails on server errors, except for status 503 from an operation that needs Docker."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import httpx2

@@ -1,7 +1,5 @@
 """Runs schemathesis with /api/openapi.json against a live cluster. scripts/schema_fuzz starts this test."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """scripts/dev with a fake daemon: what it starts, prints and cleans up."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

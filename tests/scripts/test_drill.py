@@ -1,7 +1,5 @@
 """The drill's count finds each broken promise. `tests/e2e/test_volume_copies.py` runs the drill itself."""
 
-from __future__ import annotations
-
 from scripts.drill.tally import Ack, count
 
 OLD = [Ack(number, "old", number, number + 0.5) for number in range(1, 6)]

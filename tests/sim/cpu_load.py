@@ -1,7 +1,5 @@
 """The CPU use of apps in a simulated cluster. The replicas of an app share its work evenly."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable
 

@@ -3,8 +3,6 @@
 Each container is a database: when it starts, it reads the rows in each of its volumes, and adds one.
 """
 
-from __future__ import annotations
-
 import random
 import secrets
 import shutil

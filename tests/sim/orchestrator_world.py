@@ -3,8 +3,6 @@
 It runs under trio's MockClock, without threads. Therefore its sizes stay below THREAD_FROM_SIZE.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Mapping, Sequence
 

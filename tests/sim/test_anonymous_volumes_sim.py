@@ -4,8 +4,6 @@ The state machine, the orchestrator and the agents are real. Each start of a dat
 has had, and two must never write to one volume. A failure prints its seed.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import random

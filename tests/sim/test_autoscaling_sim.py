@@ -1,7 +1,5 @@
 """Tests that autoscaling tracks the load, stabilises, and survives a leader change and a node loss."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

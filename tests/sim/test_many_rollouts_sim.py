@@ -3,8 +3,6 @@
 A failure prints its seed.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from typing import Any

@@ -4,8 +4,6 @@ Load comes and goes, machines never boot, requests are refused, answers are lost
 within its bounds, no machine is deleted whose containers run, and nothing happens while the load stays the same.
 """
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

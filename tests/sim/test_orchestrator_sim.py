@@ -4,8 +4,6 @@ Apps are deployed and scaled, and nodes are lost, returned and drained, in rando
 must be the wanted one. A failure prints its seed.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Set

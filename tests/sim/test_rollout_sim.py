@@ -3,8 +3,6 @@
 Each deployment must end, completed or rolled back, with replicas of one version only. A failure prints its seed.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Set
 

@@ -1,7 +1,5 @@
 """Tests the traffic shares after every log entry, while each deployment strategy is interrupted in each state."""
 
-from __future__ import annotations
-
 import itertools
 import random
 from collections import Counter

@@ -1,7 +1,5 @@
 """Tests that some replicas always serve during blue-green updates and rollbacks in any order, under virtual time."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Set
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests SWIM membership in clusters of pure protocol cores, under virtual time. A failure prints its seed."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

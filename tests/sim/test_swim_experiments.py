@@ -1,7 +1,5 @@
 """Tests short versions of the experiments in `scripts/sim`. A failure prints its seed."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

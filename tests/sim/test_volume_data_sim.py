@@ -9,8 +9,6 @@ A row is a file. After each step, three things must hold:
 At the end all machines return, and each copy with rows must be in use or listed.
 """
 
-from __future__ import annotations
-
 import os
 import random
 from collections import Counter

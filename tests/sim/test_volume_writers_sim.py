@@ -4,8 +4,6 @@ Two databases must never write to one volume, and all must run again in the end
 (consensus/queries/volumes/single_writer_rule.py). A failure prints its seed.
 """
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

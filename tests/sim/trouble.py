@@ -1,7 +1,5 @@
 """Faults of simulated nodes, several at once, and changes by users in between. The world's generator chooses them."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 
 import trio

@@ -25,8 +25,6 @@ The folders are numbered in the order of the releases, so the feature level of r
 Each folder's fingerprint.json is the fingerprint that its release computes for the log in the data directory.
 """
 
-from __future__ import annotations
-
 import json
 import lzma
 import subprocess

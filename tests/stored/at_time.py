@@ -3,8 +3,6 @@
 The clock starts at TIME (seconds of Unix time), and then runs normally.
 """
 
-from __future__ import annotations
-
 import runpy
 import sys
 import time

@@ -4,8 +4,6 @@
 archive in the repository. Its namespace then goes to the tenant `second`. `third` is deleted without its volume.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from pathlib import Path

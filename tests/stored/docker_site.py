@@ -5,8 +5,6 @@ real PostgreSQL WAL for `forum`, and a Redis dump, a project folder, a host path
 mounted_folders.py, rolled_back_migrations.py and deleted_tenants.py add further stacks.
 """
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Records what a release exports from each recovery point of its repository, so that later versions can be compared."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import lzma

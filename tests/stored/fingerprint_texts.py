@@ -5,8 +5,6 @@ That code is found by following names from `consensus.apply` and the state machi
 counts if reachable code names its class, and uses an attribute of its name. The result therefore errs towards too many.
 """
 
-from __future__ import annotations
-
 import ast
 import json
 import lzma

@@ -6,8 +6,6 @@ runs the daemon of COMMIT and writes to FOLDER. It takes eight minutes, and need
 tier, a Docker engine in HIVEMIND_TEST_DOCKER_HOST, and the path of Trivy in HIVEMIND_TEST_TRIVY.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Creates the stack `gallery`, whose services mount folder volumes and host paths."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Creates rows in every table of a running cluster, through its API."""
 
-from __future__ import annotations
-
 import base64
 import json
 import time

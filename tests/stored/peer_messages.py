@@ -7,8 +7,6 @@ The messages are found in the modules that use the peer channel or gossip: each 
 passed to a decoding function, and the keys of requests that are plain dicts. Raft's messages have their own table.
 """
 
-from __future__ import annotations
-
 import ast
 import importlib
 import json

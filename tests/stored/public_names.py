@@ -3,8 +3,6 @@
 `xzless` shows a recorded list. tests/hivemind/client/test_released_names.py covers the Python client and `membership`.
 """
 
-from __future__ import annotations
-
 import lzma
 import re
 import sys

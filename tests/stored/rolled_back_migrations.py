@@ -4,8 +4,6 @@ Both have the services `migrate` and `web`, which share the volume `data` and us
 Alembic, the migration refuses a schema that is newer than its own. Version 1 is live, and the schema is at version 2.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from pathlib import Path

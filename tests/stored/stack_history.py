@@ -1,7 +1,5 @@
 """Creates the stack `diary` with the command line of a release: its deploys, recovery points, a restore and a clone."""
 
-from __future__ import annotations
-
 import json
 import tarfile
 from pathlib import Path

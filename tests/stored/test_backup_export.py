@@ -1,7 +1,5 @@
 """`hivemind backup export` reads what released versions wrote, without a daemon, and trusts none of it."""
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 import io

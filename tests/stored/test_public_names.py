@@ -1,7 +1,5 @@
 """The routes, fields, OpenAPI names, commands, flags, settings and Go declarations of each release still exist."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.stored import FULLY_RECORDED

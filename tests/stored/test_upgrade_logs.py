@@ -1,7 +1,5 @@
 """Today's code opens the Raft logs of clusters that were upgraded to 0.9.0, or stopped on the way there."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator, Sequence

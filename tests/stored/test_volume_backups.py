@@ -1,7 +1,5 @@
 """A new cluster restores the volume backups, dumps and WAL that released versions wrote."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import json

@@ -10,8 +10,6 @@ unequal_logs/    three killed nodes of 0.8.0: one lacks committed entries, and o
 lost_node/       two nodes of 0.9.0 at level 8, and their lost third node, which ran 0.8.0
 """
 
-from __future__ import annotations
-
 import json
 import sys
 import tempfile

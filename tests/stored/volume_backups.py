@@ -4,8 +4,6 @@ Directories and S3 get the same bytes, and `hivemind volume backup` writes the s
 has a file `expected.json` with what its backups must restore.
 """
 
-from __future__ import annotations
-
 import hashlib
 import itertools
 import json

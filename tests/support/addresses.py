@@ -1,8 +1,6 @@
 """Loopback addresses for tests that need several "machines" with the same ports on one machine (Linux: all
 of 127.0.0.0/8 is local)."""
 
-from __future__ import annotations
-
 import random
 import socket
 from collections.abc import Iterator, Sequence

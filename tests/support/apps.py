@@ -1,7 +1,5 @@
 """Apps on a cluster of real daemons: deploying them, waiting for replicas, and counting their processes."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

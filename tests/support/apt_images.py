@@ -1,7 +1,5 @@
 """Images of a minimal Debian 13, in which `apt-get install` works without a network."""
 
-from __future__ import annotations
-
 import hashlib
 import shutil
 import subprocess

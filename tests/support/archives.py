@@ -1,7 +1,5 @@
 """Packs and unpacks the tests' own archives on every supported Python."""
 
-from __future__ import annotations
-
 import io
 import tarfile
 from collections.abc import Mapping

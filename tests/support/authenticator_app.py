@@ -1,7 +1,5 @@
 """Computes codes as an authenticator app does, by RFC 6238 alone: the product uses a library for that."""
 
-from __future__ import annotations
-
 import base64
 import hmac
 from urllib.parse import parse_qs, urlsplit

@@ -3,8 +3,6 @@
 python -m tests.support.brief_cli run …
 """
 
-from __future__ import annotations
-
 from hivemind.cli.main import main
 from hivemind.progress import app_progress
 

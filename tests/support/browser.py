@@ -1,7 +1,5 @@
 """Chromium for tests of the dashboard, by Playwright."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

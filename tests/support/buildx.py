@@ -1,7 +1,5 @@
 """The real docker-buildx."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

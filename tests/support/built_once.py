@@ -1,7 +1,5 @@
 """Builds each image once per test run, for all xdist workers."""
 
-from __future__ import annotations
-
 import fcntl
 import hashlib
 import os

@@ -4,8 +4,6 @@ The walk starts at all modules and all trio tasks, so it finds whatever later co
 objects, because a list of small numbers or of shared strings grows, too.
 """
 
-from __future__ import annotations
-
 import functools
 import gc
 import sys

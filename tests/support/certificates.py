@@ -1,7 +1,5 @@
 """Certificates for servers in tests."""
 
-from __future__ import annotations
-
 import datetime as dt
 
 from cryptography import x509

@@ -1,7 +1,5 @@
 """Finds the recently changed files, and the real test files that a change affects."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from collections.abc import Iterable, Mapping

@@ -1,7 +1,5 @@
 """Runs the command line within the test's process, which is faster, against a cluster of real daemons."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from click.testing import CliRunner, Result

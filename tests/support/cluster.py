@@ -10,8 +10,6 @@
 engine, and all containers with its labels. If the test process is killed, the reaper does the same.
 """
 
-from __future__ import annotations
-
 import os
 import secrets
 import signal

@@ -1,7 +1,5 @@
 """Sends requests to an app while a test changes it."""
 
-from __future__ import annotations
-
 import threading
 from collections import Counter
 

@@ -1,7 +1,5 @@
 """Lets a test run code as a part of the daemon does, so that unexpected errors are reported instead of raised."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import NoReturn

@@ -6,8 +6,6 @@ GARBAGE=kept, it never collects garbage after its start, so that the census find
 BUFFERS=small, its bounded buffers have a tenth of their size, so that they are full early.
 """
 
-from __future__ import annotations
-
 import gc
 import os
 import signal

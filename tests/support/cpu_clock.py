@@ -7,8 +7,6 @@ sum after they have ended.
 This uses only the standard library, because `.ci/run` also measures the installation.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import platform

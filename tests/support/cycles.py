@@ -1,7 +1,5 @@
 """The everyday use of a cluster, in cycles that leave nothing behind. Each cycle has names of its own."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import AsyncExitStack, aclosing
 from functools import partial

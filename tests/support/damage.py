@@ -1,7 +1,5 @@
 """Damages the objects of a backup repository in a directory."""
 
-from __future__ import annotations
-
 import errno
 import io
 import os

@@ -3,8 +3,6 @@
 They assume a log of at least five segments, and a snapshot that covers the first one.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import shutil

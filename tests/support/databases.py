@@ -1,7 +1,5 @@
 """Real databases with a backup schedule each, on one real daemon and Docker. Test modules import its fixtures."""
 
-from __future__ import annotations
-
 import secrets
 import subprocess
 from collections.abc import Callable, Iterator

@@ -3,8 +3,6 @@
 The vulnerabilities and the versions that fix them are those of Debian's changelogs of glibc and zlib.
 """
 
-from __future__ import annotations
-
 import io
 import tarfile
 

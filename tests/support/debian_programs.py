@@ -1,7 +1,5 @@
 """Runs tests with the HAProxy and the keepalived of another Debian suite, in place of the installed ones."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.lab.engines import unpack_package

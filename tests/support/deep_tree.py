@@ -1,7 +1,5 @@
 """A directory that is nested more deeply than Python's functions for trees can go."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

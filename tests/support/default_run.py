@@ -4,8 +4,6 @@ This is a list because importing all test files costs each worker more than a ne
 joins it only by a decision, within the budget of tests/tidy/test_budget.py.
 """
 
-from __future__ import annotations
-
 PACKAGES = {
     "api": ("api/auth/test_login_tokens.py", "api/test_errors.py", "api/test_roles.py"),
     "consensus": ("consensus/apply/test_apply.py", "consensus/test_features.py", "consensus/test_machine.py"),

@@ -21,8 +21,6 @@ and other programs in the system's store or at $SSL_CERT_FILE.
 The registry is a process of its own, which ends with the context. Changed passwords are valid at once.
 """
 
-from __future__ import annotations
-
 import ctypes
 import gzip
 import hashlib

@@ -6,8 +6,6 @@
 With --check, it changes nothing, and fails if the folder has real tests of a file that the record lacks.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from pathlib import Path

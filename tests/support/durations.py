@@ -1,7 +1,5 @@
 """The recorded durations of the test files, for the scheduler and the budget, and the report after each run."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from pathlib import Path

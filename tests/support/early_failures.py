@@ -1,7 +1,5 @@
 """Prints a traceback as soon as its test fails, since a long run may be stopped before its summary."""
 
-from __future__ import annotations
-
 import pytest
 
 

@@ -3,8 +3,6 @@
 Tests use it to load images and to remove leftover containers, independently of the product's engine client.
 """
 
-from __future__ import annotations
-
 import http.client
 import json
 import socket

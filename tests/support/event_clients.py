@@ -1,7 +1,5 @@
 """Clients for the events of a cluster of real daemons: WebSocket, server-sent events, and the list of past events."""
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import AsyncGenerator, AsyncIterator

@@ -5,8 +5,6 @@ file `fail` there that names a part raises an error in it once, wherever the par
 each start. Pauses are short, so that a test need not wait a minute for a part to count as recovered.
 """
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

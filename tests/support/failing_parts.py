@@ -1,7 +1,5 @@
 """Raises an error in each part of a `failing_daemon` in turn, and checks what the cluster shows."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The command line with a client that a test makes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -4,8 +4,6 @@ Its daemon writes its command line to its data directory, starts a "shim" that o
 started in the same folder as ready. FAKE_FAILS=node-2 makes the daemon of node-2 exit at once.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal

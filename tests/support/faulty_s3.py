@@ -1,7 +1,5 @@
 """A small S3 server that fails on request. Its one bucket is a directory, and it has no multipart uploads."""
 
-from __future__ import annotations
-
 import sys
 import threading
 from collections.abc import Callable, Iterator

@@ -7,8 +7,6 @@ the server writes the pid and later the exit status, each as a line of text. Whe
 server and all forked processes end.
 """
 
-from __future__ import annotations
-
 import atexit
 import ctypes
 import gc

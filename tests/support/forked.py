@@ -7,8 +7,6 @@ Forked programs run in their own sessions, like others. They differ in two ways:
 shows the server's command line. Tests of a program's start must use `execute`.
 """
 
-from __future__ import annotations
-
 import atexit
 import json
 import os

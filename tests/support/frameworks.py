@@ -3,8 +3,6 @@
 Each function downloads the packages of its project into a cache, which becomes part of the base image.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -4,8 +4,6 @@ with serve_garage(tmp_path) as garage:
     garage.open_client().list_objects_v2(Bucket="backups")
 """
 
-from __future__ import annotations
-
 import os
 import secrets
 import signal

@@ -1,7 +1,5 @@
 """Keeps Python's garbage collector away from the modules and the test items, which live for the whole run."""
 
-from __future__ import annotations
-
 import gc
 from collections.abc import Generator
 

@@ -1,7 +1,5 @@
 """A bare git repository that is served over HTTPS, by git's own `http-backend`."""
 
-from __future__ import annotations
-
 import base64
 import datetime
 import ipaddress

@@ -1,7 +1,5 @@
 """A real Gitea: repositories over HTTPS and SSH, webhooks, pull requests, commit statuses, and an OpenID provider."""
 
-from __future__ import annotations
-
 import os
 import pwd
 import shutil

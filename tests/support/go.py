@@ -1,7 +1,5 @@
 """Detects whether this machine can build and run Go programs."""
 
-from __future__ import annotations
-
 import shutil
 
 

@@ -4,8 +4,6 @@ It works as a program, like the benchmarks, and as a test that no other run coll
 the processes and files that must not outlive it, and `unwound` if it could clean them up itself.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal

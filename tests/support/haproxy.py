@@ -1,7 +1,5 @@
 """Whether this machine can run tests with HAProxy."""
 
-from __future__ import annotations
-
 import os
 
 from runtime.proxy.haproxy import ProxyMissing, find_haproxy_binary

@@ -1,7 +1,5 @@
 """Reads commits of this repository, which a shallow clone or a source archive does not have."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from pathlib import Path

@@ -8,8 +8,6 @@ Docker Hub  oras-go, registry/reference.go: the API is at another host than the 
 Each has the user of LOGIN, and redirects downloads of blobs to STORAGE.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

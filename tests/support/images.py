@@ -7,8 +7,6 @@
     path = write_busybox_archive(tmp_path)       # …/busybox.tar
 """
 
-from __future__ import annotations
-
 import hashlib
 import io
 import json

@@ -3,8 +3,6 @@
 The manifests have the fields of the real archives, which have no pom.properties except for Log4j's.
 """
 
-from __future__ import annotations
-
 import hashlib
 import io
 import json

@@ -1,7 +1,5 @@
 """A clock that skips idle time, for tests of code that hands short calls to worker threads."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Whether this machine can run tests with keepalived."""
 
-from __future__ import annotations
-
 import os
 
 from hivemind.machine.firewall.inspection import find_command_path

@@ -1,7 +1,5 @@
 """Knot, a name server for example.com that takes signed updates (RFC 2136), as lego's provider `rfc2136` sends them."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

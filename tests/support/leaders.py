@@ -1,7 +1,5 @@
 """Finds the leader of a cluster of real daemons, and waits until the cluster can tolerate the loss of a node."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

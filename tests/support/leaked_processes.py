@@ -5,8 +5,6 @@ marks its processes with a resource limit, which all descendants inherit and eve
 RLIMIT_LOCKS, which Linux has ignored since 2.4.25, to a random number. Each xdist worker has its own number.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import secrets

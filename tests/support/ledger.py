@@ -7,8 +7,6 @@ apps       The response to a deploy contains the container ids, which must be th
 scaling    A single writer scales one app. Each response contains the previous number, which reveals a repeated scale.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

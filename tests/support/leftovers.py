@@ -4,8 +4,6 @@
 DOCKER_HOST is empty if the run used no container engine.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterable
 from pathlib import Path

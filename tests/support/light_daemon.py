@@ -4,8 +4,6 @@ If the environment has PLACED_FILE and PLACED_TASKS, the daemon writes to PLACED
 first had PLACED_TASKS tasks, all of them placed. With PROFILE_FILE it writes a cProfile, which halves its speed.
 """
 
-from __future__ import annotations
-
 import cProfile
 import os
 import time

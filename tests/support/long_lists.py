@@ -1,7 +1,5 @@
 """Request bodies in which one list or map is long, for every such field of apps, network policies and services."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any
 

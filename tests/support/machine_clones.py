@@ -1,7 +1,5 @@
 """Boots a snapshot of a real daemon's disk at another address."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -3,8 +3,6 @@
 duration_recorder.py updates the record from that folder, and `--resume` leaves out the files that have passed in it.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections import Counter, defaultdict

@@ -1,7 +1,5 @@
 """Reads single values from a daemon's ``GET /metrics``."""
 
-from __future__ import annotations
-
 import psutil
 
 from tests.support.cluster import Cluster

@@ -1,7 +1,5 @@
 """Builds migration records without running a migration."""
 
-from __future__ import annotations
-
 from consensus.model.migration_record import MigrationRecord, MigrationRecords, MigrationVersion, RecordedVersion
 
 

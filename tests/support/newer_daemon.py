@@ -3,8 +3,6 @@
 It supports one more feature level, which `RotateTokenKey` requires.
 """
 
-from __future__ import annotations
-
 from consensus.commands import RotateTokenKey
 from consensus.log import feature_levels
 from hivemind.cli.main import main

@@ -1,7 +1,5 @@
 """A server for the notices about runs of pipelines, which answers as the API documentation of the git servers says."""
 
-from __future__ import annotations
-
 import json
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer

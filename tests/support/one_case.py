@@ -1,7 +1,5 @@
 """A pytest plugin that keeps one case of each test function. Its other cases use the same fixtures."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.tiers import get_function

@@ -1,7 +1,5 @@
 """A small OpenID Connect provider on loopback. It checks its client strictly, and can be made to misbehave."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

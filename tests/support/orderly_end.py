@@ -1,7 +1,5 @@
 """Makes SIGTERM end a pytest run like Ctrl-C: it interrupts the current test, and all fixtures clean up."""
 
-from __future__ import annotations
-
 import os
 import signal
 from types import FrameType

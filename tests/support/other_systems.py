@@ -6,8 +6,6 @@ The project's modules see another `sys.platform`, and a standard library without
 lacks. Libraries see the real one. Paths keep their slashes, and there is no console of Windows.
 """
 
-from __future__ import annotations
-
 import ast
 import builtins
 import os

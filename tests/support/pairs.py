@@ -1,7 +1,5 @@
 """Pairs of a write at one node and a request at another that depends on it, for each kind of noun."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterator, Sequence
 from typing import Any

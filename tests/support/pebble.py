@@ -1,7 +1,5 @@
 """Pebble, an ACME server for tests, with a DNS server that knows only the names of a test."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

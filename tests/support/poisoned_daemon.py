@@ -3,8 +3,6 @@
 Applying the deploy of the app `poison` raises an error, whose text has the app's variables.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from consensus import apply

@@ -1,7 +1,5 @@
 """Real, small storage pools. They need root, btrfs and loop devices, so mark the test `btrfs`."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """The life of a stack with a large range of ports, on any cluster: deploy, update, restart of a daemon, delete."""
 
-from __future__ import annotations
-
 import json
 import socket
 import time

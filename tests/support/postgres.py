@@ -4,8 +4,6 @@ The image contains the files of Debian's package, and busybox as its shell. Like
 signal SIGINT, at which PostgreSQL ends all sessions and closes its files properly ("fast shutdown").
 """
 
-from __future__ import annotations
-
 import io
 import re
 import subprocess

@@ -9,8 +9,6 @@ differ in this: the tools besides bash are busybox's, there is no JIT, and there
 The server is Debian's if this machine has that version, else conda-forge's, which scripts/programs.sh installs.
 """
 
-from __future__ import annotations
-
 import io
 import os
 import re

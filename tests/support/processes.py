@@ -1,7 +1,5 @@
 """Finds and ends daemons and what they leave running on purpose: shims, their tasks, the proxy and the DNS standby."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import psutil

@@ -7,8 +7,6 @@ The images behave as the official ones of the same programs: same users, start, 
 PROGRAMS names what must be installed for each.
 """
 
-from __future__ import annotations
-
 import io
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Debian's Prometheus and Alertmanager as processes of a test."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

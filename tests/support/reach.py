@@ -1,7 +1,5 @@
 """Finds what a function can call, by the names in its code. It may find too much, and misses calls through objects."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 from types import CodeType, FunctionType, ModuleType

@@ -9,8 +9,6 @@ pipe that only the test process holds. When the kernel closes the pipe, the reap
 released, the last one first, and logs them in REPORT.
 """
 
-from __future__ import annotations
-
 import atexit
 import itertools
 import json

@@ -1,7 +1,5 @@
 """Reads values that tests have recorded by pytest's `record_property`, also in xdist workers, for the final summary."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

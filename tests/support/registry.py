@@ -7,8 +7,6 @@
 Each image is busybox with its own environment variables, in an index of several architectures.
 """
 
-from __future__ import annotations
-
 import base64
 import gzip
 import hashlib

@@ -1,7 +1,5 @@
 """Runs the daemon of a released version from the history of this repository."""
 
-from __future__ import annotations
-
 import io
 import sys
 import tarfile

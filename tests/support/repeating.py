@@ -1,7 +1,5 @@
 """Calls a function repeatedly in the background of a test."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

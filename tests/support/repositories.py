@@ -1,7 +1,5 @@
 """Backup repositories in directories, filled without a cluster."""
 
-from __future__ import annotations
-
 import secrets
 import time
 from pathlib import Path

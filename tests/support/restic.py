@@ -1,7 +1,5 @@
 """Stock restic, and trees of files for comparing restores."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

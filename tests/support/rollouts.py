@@ -1,7 +1,5 @@
 """Repeated rollouts, on real daemons or simulated ones."""
 
-from __future__ import annotations
-
 import random
 import time
 from typing import Any

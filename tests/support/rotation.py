@@ -7,8 +7,6 @@ commit selects one, so submitting again does not avoid a failure.
 As a program, this prints the selection: python -m tests.support.rotation [K]
 """
 
-from __future__ import annotations
-
 import re
 import sys
 import textwrap

@@ -13,8 +13,6 @@ Work in proportion to what is stored shows as more visits in a larger state, on 
 The methods of `Map` are replaced only while visits are counted, so the product pays nothing.
 """
 
-from __future__ import annotations
-
 import sys
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence

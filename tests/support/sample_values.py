@@ -1,7 +1,5 @@
 """JSON values that cover a type of the API: every field, every member of a union, and null where it is allowed."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec import inspect

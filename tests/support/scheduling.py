@@ -5,8 +5,6 @@ start first, so that the workers finish together. Tests with real daemons mostly
 both kinds run side by side during the whole run.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass

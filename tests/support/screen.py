@@ -1,7 +1,5 @@
 """Runs a command at a pseudo-terminal, and emulates what stays on its screen."""
 
-from __future__ import annotations
-
 import os
 import pty
 import re

@@ -1,7 +1,5 @@
 """A connection in memory, whose peer answers the first write and then closes it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import anyio

@@ -1,7 +1,5 @@
 """Reads how much unsent data the kernel holds for a connection."""
 
-from __future__ import annotations
-
 import fcntl
 import struct
 

@@ -1,7 +1,5 @@
 """With ``--require-all``, a skipped test fails, unless it is listed as not applicable."""
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from fnmatch import fnmatchcase
 

@@ -3,8 +3,6 @@
 Each fsync and fdatasync takes `DELAY_S` longer while the file FOLDER/`SWITCH` exists.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import time

@@ -1,7 +1,5 @@
 """A small separate file system that a test can fill. It needs root, so mark the test `lab`."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager

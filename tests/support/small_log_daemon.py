@@ -3,8 +3,6 @@
 After a few hundred writes, its disk has the same kinds of files as that of a real daemon after months.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 import hivemind.node.assembly

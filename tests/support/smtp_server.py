@@ -1,7 +1,5 @@
 """An SMTP server in a thread, with a login and a certificate of its own."""
 
-from __future__ import annotations
-
 import base64
 import socketserver
 import ssl

@@ -1,7 +1,5 @@
 """The real SOPS, with the tests' age key."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

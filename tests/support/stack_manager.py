@@ -4,8 +4,6 @@ Tests copy it out of the checkout. Its arguments are the URLs of nodes, and it r
 logic of its own, and any error ends it.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import select

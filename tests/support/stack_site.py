@@ -1,7 +1,5 @@
 """A real daemon with a real engine, and a git server from which it deploys stacks."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path

@@ -4,8 +4,6 @@ Each worker imports every file, and caches its bytecode. If they all went in the
 file at the same moment as the others.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator
 
 import pytest

@@ -4,8 +4,6 @@ They read the sources and the manual, or compare a hand-written list with the co
 not belong here.
 """
 
-from __future__ import annotations
-
 PATHS = frozenset(
     {
         "tests/api/events/test_payload_schemas.py",

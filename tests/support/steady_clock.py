@@ -4,8 +4,6 @@ The machine may stop the whole process for seconds, or run it at a quarter of it
 tasks would then pass although the other side, a task of the same process, had no chance to answer.
 """
 
-from __future__ import annotations
-
 import time
 from typing import Any
 

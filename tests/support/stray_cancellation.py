@@ -4,8 +4,6 @@ pytest-trio cancels the test's nursery when the test ends, and that scope then a
 pass without having reached its assertions.
 """
 
-from __future__ import annotations
-
 import functools
 import inspect
 import math

@@ -3,8 +3,6 @@
 ``/cgi-bin/book?TEXT`` adds an entry to the database and to a file in a volume, and answers with all entries of both.
 """
 
-from __future__ import annotations
-
 import textwrap
 from collections.abc import Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The count of references by which the memory tests find leaks."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from tests.support.census import FRAMES, count_references, find_gains

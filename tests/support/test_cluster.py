@@ -1,7 +1,5 @@
 """The `Cluster` of the integration tests, here with a fake daemon."""
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Callable

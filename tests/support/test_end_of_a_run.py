@@ -1,7 +1,5 @@
 """A test run that is terminated or killed leaves no daemons, shims or lab hosts behind."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Forked programs behave like executed ones: output, exit status, session and signals."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """A run that leaves a process behind fails, and kills that process but no other."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

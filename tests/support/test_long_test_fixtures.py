@@ -1,7 +1,5 @@
 """Soaks run seldom, so a change of a fixture could break one unnoticed."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

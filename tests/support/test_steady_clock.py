@@ -1,7 +1,5 @@
 """The clock of tests within one process."""
 
-from __future__ import annotations
-
 import time
 
 import trio

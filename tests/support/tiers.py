@@ -10,8 +10,6 @@ virtual    boot virtual machines
 The default run has the unit tests of the files in default_run.py, and `scripts/check` those of static_run.py.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import sys

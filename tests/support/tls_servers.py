@@ -1,7 +1,5 @@
 """Servers on loopback with certificates of a cluster's CA, which record the requests that reach them."""
 
-from __future__ import annotations
-
 import json
 import socket
 import ssl

@@ -6,8 +6,6 @@ wrong login is refused.
 Sources: the distribution project's "Token Authentication Specification" (GET) and "OAuth2 Token Authentication" (POST).
 """
 
-from __future__ import annotations
-
 import base64
 import datetime
 import ipaddress

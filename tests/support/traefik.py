@@ -1,7 +1,5 @@
 """A real Traefik on loopback, whose Docker provider reads containers from a stand-in of Docker's API."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -3,8 +3,6 @@
 It takes frequent snapshots, so that it writes all kinds of files during its trial.
 """
 
-from __future__ import annotations
-
 import runpy
 
 from hivemind.installation import trial

@@ -1,7 +1,5 @@
 """Detects whether tests can scan images with Trivy."""
 
-from __future__ import annotations
-
 import os
 import shutil
 

@@ -5,8 +5,6 @@
 Sources: bbolt's page.go, and trivy-db's pkg/db.
 """
 
-from __future__ import annotations
-
 import json
 import struct
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The generator and the compiler of TypeScript clients, which `scripts/programs.sh` installs from npm."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Makes file permissions apply to tests that run as root."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import struct

@@ -1,7 +1,5 @@
 """Real daemons that start as a released version, and a user's commands for their stacks before and after an upgrade."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import subprocess

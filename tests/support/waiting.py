@@ -1,7 +1,5 @@
 """Polls a condition with a deadline, and reports the last value if the deadline passes."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Awaitable, Callable
 from typing import TypeVar

@@ -1,7 +1,5 @@
 """Downloads Python packages for machines and images that do not reach PyPI, checked by the hashes of a lock file."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import tempfile

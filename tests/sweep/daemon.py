@@ -1,7 +1,5 @@
 """The daemon on the sealed host, its API, and the faults that its log shows."""
 
-from __future__ import annotations
-
 import json
 import os
 import random

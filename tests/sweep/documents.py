@@ -1,7 +1,5 @@
 """A valid compose project and valid manifests, with their types, which the OpenAPI document leaves open."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from api.formats.compose.model import ComposeProject, ComposeService

@@ -1,7 +1,5 @@
 """The distinct faults that a sweep has found."""
 
-from __future__ import annotations
-
 import threading
 from collections import Counter
 from collections.abc import Sequence

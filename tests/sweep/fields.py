@@ -1,7 +1,5 @@
 """Enumerates the fields of a request's body from its JSON schema, each with a valid body that has this field."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any

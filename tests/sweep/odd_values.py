@@ -4,8 +4,6 @@ Texts are mostly valid ones with a flaw, since those get past the patterns and r
 names a host that exists, other than the sealed host itself.
 """
 
-from __future__ import annotations
-
 import base64
 import random
 import re

@@ -1,7 +1,5 @@
 """Valid values for the parts of a body that the valid request of its operation leaves out."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What exists during the whole sweep: the bystander, the objects that requests name, and receivers and exports."""
 
-from __future__ import annotations
-
 import re
 import threading
 from collections import Counter

@@ -1,7 +1,5 @@
 """A lab host from which nothing leads to this machine's network or files, so that any value may be used there."""
 
-from __future__ import annotations
-
 import compileall
 import json
 import os

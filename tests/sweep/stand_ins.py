@@ -1,7 +1,5 @@
 """The servers that the daemon sends to and fetches from, all on loopback of the sealed host."""
 
-from __future__ import annotations
-
 import io
 import json
 import socket

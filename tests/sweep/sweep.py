@@ -7,8 +7,6 @@ readable, and the objects must be deletable, whatever was tried first.
 Some visits send the valid request and leave before its answer. They must cause the whole change or none of it.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import random

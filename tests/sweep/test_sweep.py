@@ -1,7 +1,5 @@
 """Every odd value is refused, or harms only its own object. See sweep.py for what counts as a fault."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

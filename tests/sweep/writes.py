@@ -4,8 +4,6 @@ An operation that is not in `recipes` gets the example of the OpenAPI document. 
 fails until the operation has a recipe.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import time

@@ -1,7 +1,5 @@
 """Finds the places in the source that delete or overwrite something, by the syntax tree."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """Finds out which errors are caught around a node of a syntax tree."""
 
-from __future__ import annotations
-
 import ast
 from collections.abc import Iterator
 

@@ -9,8 +9,6 @@ same section. A symbol in backticks is checked in these forms:
     `secret_versions`, `AppSpec`            a name of several words occurs in code, and not only in prose
 """
 
-from __future__ import annotations
-
 import ast
 import gc
 import os

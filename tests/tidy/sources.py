@@ -1,7 +1,5 @@
 """Reads the project's Python files once for all tests of this folder."""
 
-from __future__ import annotations
-
 import ast
 import gc
 from collections.abc import Iterator

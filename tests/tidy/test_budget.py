@@ -1,7 +1,5 @@
 """The default run and CI stay within their budgets. The times are recorded ones, so a slow machine fails nothing."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """The generated files of the clients follow the API's route table."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

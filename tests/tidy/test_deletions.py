@@ -3,8 +3,6 @@
 Every function that deletes or overwrites anything is entered in deletions.toml, with its justification.
 """
 
-from __future__ import annotations
-
 import re
 import tomllib
 from functools import cache

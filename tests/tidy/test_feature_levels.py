@@ -3,8 +3,6 @@
 A state is at level 1 if it has no cluster, or if its cluster was built without a level.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from functools import cache

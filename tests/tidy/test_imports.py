@@ -1,7 +1,5 @@
 """No module imports itself by way of others, not even for types only."""
 
-from __future__ import annotations
-
 import ast
 from collections.abc import Iterable, Mapping
 from pathlib import Path

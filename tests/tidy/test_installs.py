@@ -1,7 +1,5 @@
 """Scripts and tests download Python and npm packages only with hashes, and tests choose their pip in one place."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from functools import cache

@@ -1,7 +1,5 @@
 """A lasting condition that needs a person is an alert, and not only a line in one node's log."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Every package's docstring maps its modules and packages."""
 
-from __future__ import annotations
-
 import ast
 import re
 from pathlib import Path

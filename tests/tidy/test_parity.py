@@ -4,8 +4,6 @@ The Structs that are compared are those of the OpenAPI document. A field that is
 with the place that lacks it.
 """
 
-from __future__ import annotations
-
 import inspect
 import json
 import re

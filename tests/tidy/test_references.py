@@ -1,7 +1,5 @@
 """Docstrings and the pages for contributors name only pages, files and symbols that the repository has."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The lock files have hashes, agree with each other, and have what their inputs ask for."""
 
-from __future__ import annotations
-
 import json
 import re
 import tomllib

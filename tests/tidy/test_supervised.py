@@ -1,7 +1,5 @@
 """Whatever the daemon starts is a supervised part, unless the node is no member of its cluster without it."""
 
-from __future__ import annotations
-
 import ast
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Rules that catch faults and that no linter knows (TigerBeetle's `tidy.zig`)."""
 
-from __future__ import annotations
-
 import ast
 import re
 

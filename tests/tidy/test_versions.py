@@ -1,7 +1,5 @@
 """Each feature level has a version, and each version a section of the changelog."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 from datetime import date

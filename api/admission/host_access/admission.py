@@ -3,8 +3,6 @@
 Node access ("power") means settings such as `privileged` that amount to root on the node.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 

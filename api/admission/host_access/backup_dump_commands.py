@@ -1,7 +1,5 @@
 """Authorizes backup schedules that run dump commands in an app. The user needs permission to exec in that app."""
 
-from __future__ import annotations
-
 from api.admission.host_access.privileged_containers import (
     RequestAuthor,
     authorise_container_access,

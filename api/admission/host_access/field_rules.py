@@ -4,8 +4,6 @@
 in them, is missing here. This module does no I/O.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any

@@ -5,8 +5,6 @@ marked as confined, which keeps it off that engine. Indirect changes do not set 
 addition, a service may exist before its app, with a health check command that the app's author has never seen.
 """
 
-from __future__ import annotations
-
 from api.admission.host_access.privileged_containers import RequestAuthor, find_node_access_settings
 from api.http.errors import Conflict, PermissionDenied
 from consensus.model.app_spec import AppSpec

@@ -4,8 +4,6 @@ Whoever chooses the program of such a container gains its access. There are two 
 `privileged`, and all replicas on the process engine, which run as processes of the daemon's user.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 
 from msgspec import Struct

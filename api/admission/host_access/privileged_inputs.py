@@ -1,7 +1,5 @@
 """Authorizes changes to the inputs of pipelines and images that run with more node access than the user has."""
 
-from __future__ import annotations
-
 from api.admission.host_access.privileged_containers import RequestAuthor
 from api.http.errors import PermissionDenied
 from consensus.log.feature_levels import OWNERS

@@ -3,8 +3,6 @@
 The leader creates the volumes when it schedules the replicas, and a quota must not block that step.
 """
 
-from __future__ import annotations
-
 from api.http.errors import Conflict
 from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import strip_namespace

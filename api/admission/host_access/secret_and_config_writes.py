@@ -1,7 +1,5 @@
 """Authorizes writes to secrets and config files: the user must be allowed to change everything that reads them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from api.admission.host_access.indirect_changes import authorise_indirect_change

@@ -6,8 +6,6 @@ reason) pair for everything outside the allow-list. Reasons never include values
 Sources: nfs(5), mount.cifs(8), getrlimit(2), and Kubernetes' Pod Security Standard "baseline".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import PurePosixPath
 from urllib.parse import urlsplit

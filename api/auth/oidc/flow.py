@@ -4,8 +4,6 @@ No node stores this state. The client that started the login holds it in encrypt
 authorization code.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import hmac

@@ -1,7 +1,5 @@
 """Validates ID tokens (OpenID Connect Core 1.0, section 3.1.3.7), and reads their claims. Does no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Any

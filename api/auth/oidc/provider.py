@@ -1,7 +1,5 @@
 """Requests to OpenID Connect providers."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import AsyncIterator
 from contextlib import aclosing, asynccontextmanager

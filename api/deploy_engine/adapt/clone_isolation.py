@@ -3,8 +3,6 @@
 The same rules apply when a stack is cloned, and when production's files are later deployed to the clone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import TypeVar
 

@@ -1,7 +1,5 @@
 """Assigns node ports to published ports that a file leaves unspecified, as in ``ports: ["80"]``."""
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Collection, Iterator
 

@@ -1,7 +1,5 @@
 """Downgrades the mounts of stacks and manifests for a cluster whose older nodes lack the newer mount options."""
 
-from __future__ import annotations
-
 from typing import TypeVar
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Downgrades service names, routes and ports for clusters whose older nodes lack the newer networking features."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec.structs import replace

@@ -4,8 +4,6 @@ The files are production's, so the preview must not take their domains, publishe
 volumes.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from urllib.parse import urlsplit

@@ -1,7 +1,5 @@
 """Detects deploy values that are still SOPS ciphertext, which an app would mistake for its real passwords."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Warnings about the services, variables and volumes that a stack loses when its files or settings change."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 
 from api.deploy_engine.plan.stages import DeployPlan

@@ -4,8 +4,6 @@ Admission also checks each changed object. This check additionally covers the un
 variables at once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Checks a deploy plan for host paths that are only old copies; see `api.admission.old_copies`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import trio

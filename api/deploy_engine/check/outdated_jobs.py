@@ -1,7 +1,5 @@
 """Warns about standalone jobs that still use an image that a deploy replaces, and so keep running old code."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable, Iterable, Iterator
 

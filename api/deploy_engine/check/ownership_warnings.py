@@ -1,7 +1,5 @@
 """Warns when a deploy takes an app or job away from the stack or Helm release that owns it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from api.deploy_engine.model.desired_state import OWNER, DeployNote, Owner

@@ -1,7 +1,5 @@
 """Rejects a deploy that deletes a serving service when its replacement could not start."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from api.deploy_engine.plan.changes import PlannedChange

@@ -1,7 +1,5 @@
 """Warns when a stack deploy removes domains or their access guards, or reverts manual changes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from api.deploy_engine.model.route_guards import find_serving_route, format_route, list_missing_guards

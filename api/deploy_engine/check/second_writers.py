@@ -7,8 +7,6 @@ plan leaves unchanged, for whatever reason. Apps and jobs that the plan deletes 
 before their successors start (`consensus.queries.volumes.single_writer_rule`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cache, partial
 

@@ -3,8 +3,6 @@
 This only informs the user. The cluster itself keeps a name with its holder; see `NameClaim`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 from api.deploy_engine.plan.stages import DeployPlan

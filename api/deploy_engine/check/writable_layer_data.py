@@ -6,8 +6,6 @@ which expects its files to stay, and warns about any other. Whatever else remove
 saves the files: see runtime/volumes/layers/site_files.py.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 import trio

@@ -1,7 +1,5 @@
 """Builds the checkpoint of a stack deploy: the previous state of the objects that it changes, for rollback."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace

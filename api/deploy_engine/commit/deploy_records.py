@@ -1,7 +1,5 @@
 """Converts deploy plans into the stored records of a stack's deploy history. Does no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Commits or dry-runs the operations of a deploy plan as one atomic change."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from msgspec import Struct

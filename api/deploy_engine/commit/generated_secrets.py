@@ -3,8 +3,6 @@
 A user who may deploy the stack needs no secrets permission for these, because the settings determine their values.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import cache, partial
 from urllib.parse import parse_qs, urlsplit

@@ -3,8 +3,6 @@
 The leader does the rest: see `hivemind.orchestrator.stacks.stack_deploys`.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial

@@ -6,8 +6,6 @@ each start, before it counts as ready. Server and secret therefore agree after a
 clone, or a restore of older data.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from msgspec import Struct

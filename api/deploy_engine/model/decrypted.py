@@ -1,7 +1,5 @@
 """Handles values that the client has decrypted from encrypted files. A deploy treats them as secret variables."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """The desired state of a deploy: the apps, jobs, volumes and other objects that a stack or manifests describe."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any, Literal, TypeVar
 

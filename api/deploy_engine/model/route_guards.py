@@ -1,7 +1,5 @@
 """Finds the route that serves a path, and compares routes' access guards (basic auth, IP allowlist, login)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace

@@ -6,8 +6,6 @@ values that arrive as plain text, as in a Helm chart. That search happens only o
 generates.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import re

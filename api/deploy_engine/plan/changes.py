@@ -1,7 +1,5 @@
 """Diffs a stack's desired state against the cluster, and plans the API operations that apply it. Does no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from typing import Any, Literal, TypeVar
 

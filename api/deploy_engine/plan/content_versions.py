@@ -3,8 +3,6 @@
 This avoids rewriting contents that the services already have after a rollback.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Iterator, Sequence
 

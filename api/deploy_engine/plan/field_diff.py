@@ -1,7 +1,5 @@
 """Builds the human-readable, field-level diff of a deploy plan, with secret values redacted."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 
 import msgspec

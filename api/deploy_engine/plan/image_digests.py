@@ -1,7 +1,5 @@
 """Resolves a deploy's image tags to digests. `api.specs.retained_digests` decides when the running digests are kept."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Decides which paused services a deploy leaves paused, and names those that it keeps or resumes. Does no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 
 from api.deploy_engine.plan.changes import PlannedChange

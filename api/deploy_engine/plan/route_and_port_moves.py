@@ -1,7 +1,5 @@
 """Finds the domains and published ports that a deploy moves from one app to another."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from msgspec import Struct

@@ -5,8 +5,6 @@ same value, or need a value that the service already has in an older secret vers
 switches to the desired form at its next real update.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Plans the suspension and resumption of a stack's scheduled jobs when the stack is stopped or started."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from api.deploy_engine.plan.changes import PlannedChange

@@ -4,8 +4,6 @@ The first stage creates and updates objects. The last stage deletes what is no l
 ports between apps. The leader starts the last stage of an atomic deploy; otherwise the client does.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Literal
 

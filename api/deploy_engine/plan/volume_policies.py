@@ -4,8 +4,6 @@ A deploy sets only the fields that the file mentions, so it deletes a volume rep
 replica count.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Mounts the password of each add-on database into the containers whose specs refer to it."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Any
 

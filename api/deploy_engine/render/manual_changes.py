@@ -1,7 +1,5 @@
 """Reapplies a service's manual changes to its newly rendered spec, like Helm's three-way merge."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Any, TypeVar
 

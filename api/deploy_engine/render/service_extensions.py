@@ -1,7 +1,5 @@
 """Derives the spec of a worker or cron job from the stack service that it extends, and finds the data that it lacks."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import PurePosixPath
 from typing import Any

@@ -1,7 +1,5 @@
 """Applies a stack's per-service settings to its specs, regardless of the file format that they came from."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from functools import cached_property

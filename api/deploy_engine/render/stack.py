@@ -1,7 +1,5 @@
 """Renders a stack's desired objects from its source (the objects that its files describe) and its settings."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 
 from msgspec import Struct

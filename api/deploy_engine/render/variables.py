@@ -6,8 +6,6 @@ the deployed objects agree with the first parse. Everything that the client adde
 its own paths and its flags.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import TypeVar
 

@@ -4,8 +4,6 @@ A job's spec records no versions, because each run takes the newest. A rollback 
 that it restores, or from the record of the stack's files. As for apps, a later version replaces such a pin.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Plans rollbacks and restores: the changes that return a stack's objects to a recorded state. Does no I/O."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from functools import partial

@@ -3,8 +3,6 @@
 That format is released, so this module must not change when the rules for variables do.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus.model.stack_settings import PipelineVariableFields, StackSettings, Variable

@@ -1,7 +1,5 @@
 """The API request that changes a stack's settings, and the function that applies it to the stored settings."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Mapping
 from typing import Annotated, Any

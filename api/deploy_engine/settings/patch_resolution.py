@@ -5,8 +5,6 @@ secrets and access guards. A patch of these fields is therefore translated into 
 so that each value is stored in only one place.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

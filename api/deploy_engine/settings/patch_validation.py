@@ -3,8 +3,6 @@
 A deploy validates the rendered specs. These checks cover what a deploy cannot know, and services that do not exist yet.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from api.deploy_engine.model.desired_state import DesiredObjects

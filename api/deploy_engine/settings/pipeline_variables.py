@@ -3,8 +3,6 @@
 This requires no secrets permission, although the settings are stored in a secret.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from api.deploy_engine.settings.store import (

@@ -3,8 +3,6 @@
 A rollback must not lose data or expose a site, so it keeps the current databases, volumes, domains and access guards.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace

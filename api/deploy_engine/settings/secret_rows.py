@@ -1,7 +1,5 @@
 """Finds and writes the secrets in which stacks and Helm releases store their own data."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from api.dispatch.batch import DeployMetadataWrite

@@ -1,7 +1,5 @@
 """Checks whether a request may have the values of secret variables filled into its fields."""
 
-from __future__ import annotations
-
 import msgspec
 
 from api.deploy_engine.model.secret_substitution import Variables, map_secret_references

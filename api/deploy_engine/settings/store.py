@@ -5,8 +5,6 @@ every settings write updates them, and writing them changes the settings (`pipel
 format, which is still written below feature level 8, are completed from these fields when they are read.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Reads the secrets that a stack's variables refer to."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from api.compose_syntax.env_file import parse_env_variables

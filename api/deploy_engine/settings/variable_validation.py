@@ -1,7 +1,5 @@
 """Validates stack variables that refer to other variables, or that shadow a database's URL variable."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 

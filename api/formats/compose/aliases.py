@@ -1,7 +1,5 @@
 """DNS aliases of the services in a compose project. Does no I/O."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 

@@ -3,8 +3,6 @@
 Source: the compose specification, "Deploy", `devices`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

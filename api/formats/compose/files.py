@@ -1,7 +1,5 @@
 """API types that carry a compose file as text, together with the files that it refers to."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Mapping
 from itertools import count

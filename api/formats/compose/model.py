@@ -1,7 +1,5 @@
 """Structs for the output of ``docker compose config --format json``, limited to what Hivemind supports."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec import Struct, field

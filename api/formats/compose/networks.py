@@ -1,7 +1,5 @@
 """Maps the networks of a compose project, and their members, to cluster networks. Does no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Any
 

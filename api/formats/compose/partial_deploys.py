@@ -3,8 +3,6 @@
 The deploy still needs to know their mounts and their Traefik settings.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Translates a compose project into a stack's apps, jobs, volumes, secrets and configs. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec

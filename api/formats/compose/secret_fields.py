@@ -4,8 +4,6 @@ A secret variable normally stays a reference, which the node expands when it sta
 some fields, such as the environment and the command.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, TypeVar
 

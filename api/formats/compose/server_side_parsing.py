@@ -1,7 +1,5 @@
 """Parses a compose file on the server, from its text and the supporting files that the client sent."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Callable, Collection, Iterator, Mapping
 from functools import partial

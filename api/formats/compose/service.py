@@ -1,7 +1,5 @@
 """Translates one compose service into an app spec. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any

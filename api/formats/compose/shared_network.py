@@ -3,8 +3,6 @@
 An example is ``network_mode: service:vpn``. In Hivemind, only the containers of one app can share a namespace.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from graphlib import CycleError, TopologicalSorter
 

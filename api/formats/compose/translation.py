@@ -1,7 +1,5 @@
 """Translates a compose project into a stack's objects, taking the current cluster state into account."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any
 

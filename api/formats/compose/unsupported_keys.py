@@ -1,7 +1,5 @@
 """Warnings and refusals for compose service keys that Hivemind does not support. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -4,8 +4,6 @@ A cluster volume is named after the key that it had in the file when it was crea
 name that docker compose would choose, is stored as a label. Volumes that earlier releases created lack this label.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any

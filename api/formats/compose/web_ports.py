@@ -1,7 +1,5 @@
 """Suggests the services and ports of a compose project that a domain could be routed to. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any
 

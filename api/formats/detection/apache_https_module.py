@@ -4,8 +4,6 @@ Without it, a rule that redirects to HTTPS loops. Apache has no setting for this
 rules cannot be translated during the build, because sites also write them while they run.
 """
 
-from __future__ import annotations
-
 from api.formats.detection.dockerfile_instructions import make_apt_install_step, make_file_step
 
 PACKAGES = ("gcc", "libc6-dev", "apache2-dev")

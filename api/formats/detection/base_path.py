@@ -3,8 +3,6 @@
 Unless the base path is overridden in the build, the site's pages would not find their scripts.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 

@@ -1,7 +1,5 @@
 """Generates a compose file for an application that has none, so that it can be handled like any other stack."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """Detects a compose file that is meant for development, such as one that runs a database but not the application."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator, Mapping, Sequence

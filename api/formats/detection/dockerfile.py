@@ -1,7 +1,5 @@
 """Finds the port and the build arguments of a project's own Dockerfile."""
 
-from __future__ import annotations
-
 import posixpath
 import re
 from itertools import islice

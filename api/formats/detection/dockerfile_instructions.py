@@ -5,8 +5,6 @@ secrets are mounted as files and exported only to the step's shell, so they end 
 the values of secrets, so each step that uses them is preceded by a build argument with their keyed digest.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

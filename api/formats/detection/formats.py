@@ -1,7 +1,5 @@
 """Detects whether a folder is a compose project, a Helm chart, Kubernetes manifests or an application to build."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from itertools import islice

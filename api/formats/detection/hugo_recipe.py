@@ -1,7 +1,5 @@
 """Generates the Dockerfile for a Hugo site, which is built in Hugo's own image and served like any static site."""
 
-from __future__ import annotations
-
 import posixpath
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Inspects a git checkout to predict what deploying it would do, and which variables are missing."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Recognises the language of a project by its manifests, whether or not a Dockerfile can be generated for it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 OTHER_LANGUAGES = {

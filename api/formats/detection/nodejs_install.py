@@ -1,7 +1,5 @@
 """Chooses a Node project's version and package manager, and generates its Dockerfile's install steps."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from typing import Any

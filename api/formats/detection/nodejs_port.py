@@ -1,7 +1,5 @@
 """Finds the hard-coded port of a Node server whose code ignores the PORT variable."""
 
-from __future__ import annotations
-
 import re
 
 from api.formats.detection.project_folder import BoundedProjectFolder

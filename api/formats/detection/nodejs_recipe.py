@@ -1,7 +1,5 @@
 """Generates the Dockerfile for a Node project: either a server, or a static site with a build step."""
 
-from __future__ import annotations
-
 import posixpath
 import re
 import shlex

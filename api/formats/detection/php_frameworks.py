@@ -1,7 +1,5 @@
 """What Laravel and Symfony need in their images, and from the user."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Finds the files of a PHP project that the stack's volumes and secret files hide."""
 
-from __future__ import annotations
-
 import os
 import posixpath
 import re

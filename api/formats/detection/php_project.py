@@ -1,7 +1,5 @@
 """Reads a PHP project: its document root, its framework, and the version and extensions that it needs."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Any, Literal

@@ -4,8 +4,6 @@ PHP, its extensions and Composer are the packages of a distribution that has the
 no compiling, and a rebuild gets security fixes.
 """
 
-from __future__ import annotations
-
 import posixpath
 import re
 import shlex

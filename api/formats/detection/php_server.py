@@ -1,7 +1,5 @@
 """The Dockerfile steps that configure Apache and PHP, for an application behind the cluster's proxy."""
 
-from __future__ import annotations
-
 from api.formats.detection.apache_https_module import COPY_MODULE
 from api.formats.detection.dockerfile_instructions import make_file_step
 

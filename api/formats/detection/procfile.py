@@ -1,7 +1,5 @@
 """Parses a Heroku-style Procfile, whose lines are ``NAME: COMMAND``."""
 
-from __future__ import annotations
-
 import re
 
 from api.formats.detection.project_folder import BoundedProjectFolder, DetectionError

@@ -3,8 +3,6 @@
 Anyone who can push to the repository controls these files, so file sizes and counts are limited.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Callable, Iterator

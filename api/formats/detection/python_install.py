@@ -1,7 +1,5 @@
 """Chooses a Python project's version and package manager, and generates its Dockerfile's install steps."""
 
-from __future__ import annotations
-
 import json
 import operator
 import posixpath

@@ -1,7 +1,5 @@
 """Generates the Dockerfile for a Python project: Django, an ASGI or WSGI application, or a Procfile command."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from itertools import islice

@@ -1,7 +1,5 @@
 """The build recipe that detection produces for an application, and helpers for generating Dockerfiles."""
 
-from __future__ import annotations
-
 import json
 import posixpath
 import re

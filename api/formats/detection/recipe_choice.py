@@ -1,7 +1,5 @@
 """Chooses how an application is built, from the stack's settings and the project's files."""
 
-from __future__ import annotations
-
 import posixpath
 import re
 

@@ -1,7 +1,5 @@
 """The release series of the runtimes that generated Dockerfiles use, and the choice among them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from datetime import UTC, date, datetime

@@ -1,7 +1,5 @@
 """Finds server-side code among a static site's files, so that nginx does not publish its source and passwords."""
 
-from __future__ import annotations
-
 import os
 import posixpath
 import re

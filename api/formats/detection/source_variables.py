@@ -1,7 +1,5 @@
 """Finds the variables that an application's source code reads from its environment, such as database URLs."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Generates the Dockerfile for a static site, which nginx serves as a non-root user."""
 
-from __future__ import annotations
-
 import json
 import posixpath
 import re

@@ -1,7 +1,5 @@
 """Builds a SvelteKit project as a Node server, even if it is configured with a hosting platform's adapter."""
 
-from __future__ import annotations
-
 import re
 
 from api.formats.detection.nodejs_install import PackageJson

@@ -1,7 +1,5 @@
 """Finds the packages of an npm, pnpm, Yarn or Bun workspace, by the patterns that the workspace declares."""
 
-from __future__ import annotations
-
 import posixpath
 import re
 from fnmatch import fnmatchcase

@@ -1,7 +1,5 @@
 """Fetches and renders the Helm chart that an API request names."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable
 from typing import Any, TypeVar
 

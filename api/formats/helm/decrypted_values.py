@@ -1,7 +1,5 @@
 """Handles Helm release objects that are stored as secrets because they contain decrypted values. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from msgspec.structs import replace

@@ -3,8 +3,6 @@
 https://helm.sh/docs/topics/charts_hooks/
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any
 

@@ -3,8 +3,6 @@
 The CLI uses this module too, so it must not import server code.
 """
 
-from __future__ import annotations
-
 import base64
 import re
 from collections.abc import Collection

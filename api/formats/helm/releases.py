@@ -1,7 +1,5 @@
 """Storage of Helm releases. As in Kubernetes, each release is a secret, with one version per revision."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Iterator
 from typing import Any

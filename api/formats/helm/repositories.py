@@ -3,8 +3,6 @@
 Each is stored as a secret in the namespace `default`, because it may include credentials.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import msgspec

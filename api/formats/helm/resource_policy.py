@@ -5,8 +5,6 @@ These are the objects that the release did not create, and those with ``helm.sh/
 https://helm.sh/docs/howto/charts_tips_and_tricks/#tell-helm-not-to-uninstall-a-resource
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Any, TypeVar

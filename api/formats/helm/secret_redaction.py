@@ -1,7 +1,5 @@
 """Redacts the values of a Helm release's Secrets in API responses."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

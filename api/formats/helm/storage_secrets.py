@@ -1,7 +1,5 @@
 """Helpers for the secrets that store Helm repositories and releases."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from api.dispatch.batch import Operation

@@ -1,7 +1,5 @@
 """Waits for Helm hook jobs to finish, and for a release's apps to become ready."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import trio

@@ -1,7 +1,5 @@
 """Converts each key of a Kubernetes ConfigMap or Secret into a Hivemind config file or secret."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Callable, Iterator, Mapping
 from typing import Literal

@@ -3,8 +3,6 @@
 Source: ingress-nginx, "External Authentication" in the annotations of the user guide.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Any

@@ -6,8 +6,6 @@ equivalent exists. ingress_annotations.py handles all other annotations.
 Source: ingress-nginx, "Annotations" of the user guide.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any

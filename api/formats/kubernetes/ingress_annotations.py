@@ -8,8 +8,6 @@ Sources: the lists of annotations in the manuals of ingress-nginx, Traefik, the 
 and the AWS Load Balancer Controller. Other controllers use many of the same names.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 

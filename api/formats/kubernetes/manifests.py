@@ -1,7 +1,5 @@
 """Translates Kubernetes manifests into apps, jobs, volumes, secrets and config files. Pure."""
 
-from __future__ import annotations
-
 from collections import ChainMap
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property

@@ -1,7 +1,5 @@
 """Translates Kubernetes NetworkPolicies into Hivemind network policies. Pure."""
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Structs for the fields of Kubernetes objects that Hivemind supports, named as in manifests."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any, Literal
 
 from msgspec import Meta, Struct, field

@@ -1,7 +1,5 @@
 """Translates the containers and volumes of a Kubernetes pod into fields of an app or job. Pure."""
 
-from __future__ import annotations
-
 import math
 import posixpath
 import re

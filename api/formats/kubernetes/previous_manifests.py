@@ -4,8 +4,6 @@ Kubernetes keeps each of these objects until it is deleted. In Hivemind they bec
 must survive when only some of the objects are applied again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 

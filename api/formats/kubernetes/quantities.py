@@ -5,8 +5,6 @@ Unlike in Hivemind's own sizes, ``1G`` is 10⁹ bytes.
 https://kubernetes.io/docs/reference/kubernetes-api/common-definitions/quantity/
 """
 
-from __future__ import annotations
-
 import re
 from decimal import Decimal
 

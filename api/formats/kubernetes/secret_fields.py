@@ -4,8 +4,6 @@ A secret variable normally stays a reference, which the node expands when it sta
 some fields.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any

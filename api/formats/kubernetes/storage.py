@@ -1,7 +1,5 @@
 """Translates Kubernetes PersistentVolumeClaims and NFS shares into Hivemind volumes. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any
 

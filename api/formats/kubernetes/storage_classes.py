@@ -3,8 +3,6 @@
 The cluster does not store classes. A claim names either a built-in class, or a StorageClass in the same manifests.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from typing import Any

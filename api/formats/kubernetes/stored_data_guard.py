@@ -1,7 +1,5 @@
 """Guards against privilege escalation when manifests read stored ConfigMaps and Secrets that others wrote."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from api.deploy_engine.model.desired_state import DesiredObjects

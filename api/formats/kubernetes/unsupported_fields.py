@@ -1,7 +1,5 @@
 """Warnings and refusals for the fields of Kubernetes objects that Hivemind does not support. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from functools import cache
 from typing import Any

@@ -5,8 +5,6 @@ hypercorn also leaves the message queue open after the app has ended, so the con
 full. It answers a request that the server's exit has cancelled with an empty 500, which clients do not retry.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable
 from typing import Any

@@ -6,8 +6,6 @@ an occasional byte arrives. Here, sending, receiving headers and being idle all 
 everything immediately.
 """
 
-from __future__ import annotations
-
 import math
 import socket
 import ssl

@@ -6,8 +6,6 @@ Here the rest of the body is read and discarded, within limits, so that the conn
 HTTP/2 without TLS is not supported.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any
 from urllib.parse import urlsplit

@@ -4,8 +4,6 @@ quart-trio 0.12 and 0.13 read ``event.get("bytes") or event["text"]``, which tur
 Version 0.13 also has an unlimited queue of unread messages.
 """
 
-from __future__ import annotations
-
 from typing import Any, cast
 
 import trio

@@ -6,8 +6,6 @@ order for adopting connected projects. Docker does not record which containers c
 counts as a connection.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence

@@ -6,8 +6,6 @@ Docker, counts as a difference if it is set. Messages name settings and variable
 secret.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 

@@ -6,8 +6,6 @@ volume that docker compose would use, or from the project folder with the same s
 copied or used in place; otherwise the adoption is refused.
 """
 
-from __future__ import annotations
-
 import hashlib
 import posixpath
 import re

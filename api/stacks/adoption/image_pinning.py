@@ -4,8 +4,6 @@ Adoption must not upgrade anything: a tag may have moved since the containers we
 migrate the data.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from typing import TypeVar
 

@@ -3,8 +3,6 @@
 They are separate from the planning code so that an idle daemon need not import it.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 

@@ -4,8 +4,6 @@ The plan compares the project's containers with the stack that would replace the
 refuses the adoption if it would do harm, such as losing data.
 """
 
-from __future__ import annotations
-
 import posixpath
 import re
 from collections import Counter

@@ -3,8 +3,6 @@
 Also warns when an ordinary deploy would compete with such a project.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Collection, Mapping, Sequence
 

@@ -5,8 +5,6 @@ therefore used in place, as a hostpath volume that later deploys keep. A shared 
 since `docker compose down --volumes` and `docker volume prune` would delete the stack's data.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import PurePosixPath
 

@@ -1,7 +1,5 @@
 """Adapts the compose project of an app catalog template to its images, the cluster and the user's choices."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from api.deploy_engine.model.desired_state import DesiredObjects

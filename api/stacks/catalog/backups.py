@@ -1,7 +1,5 @@
 """Plans the backup schedules for the volumes of an app catalog template, and describes them. Does no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 
 import msgspec

@@ -6,8 +6,6 @@ values.
 Source: ``bootstrap/helpers/{parsers,shared,services,docker}.php`` in coollabsio/coolify.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Container, Iterator, Mapping
 from functools import partial

@@ -4,8 +4,6 @@ The results are corrections for wrong mount paths, and warnings about data outsi
 I/O.
 """
 
-from __future__ import annotations
-
 import posixpath
 import re
 from collections.abc import Iterator, Mapping

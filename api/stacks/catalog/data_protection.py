@@ -5,8 +5,6 @@ databases. This module adds their settings to the compose project, and writes th
 installation plan.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 
 from msgspec import Struct

@@ -5,8 +5,6 @@ A Dokploy template is a compose file plus ``template.toml``, which defines its v
 Source: ``packages/server/src/templates`` in Dokploy/dokploy.
 """
 
-from __future__ import annotations
-
 import re
 import uuid
 from collections.abc import Callable, Iterator, Mapping

@@ -3,8 +3,6 @@
 Dokploy generates its own subdomain and serves it over plain HTTP, and its templates rely on both.
 """
 
-from __future__ import annotations
-
 import re
 from functools import partial
 

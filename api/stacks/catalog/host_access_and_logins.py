@@ -3,8 +3,6 @@
 Host access includes privileged containers, devices, host paths and host ports. This module does no I/O.
 """
 
-from __future__ import annotations
-
 import posixpath
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Reads the metadata that the images of an app catalog template declare, such as their exposed ports."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from api.deploy_engine.model.desired_state import DesiredObjects

@@ -1,7 +1,5 @@
 """Find newer images for stacks that were installed from app catalog templates, and upgrade those stacks."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Mapping, Sequence
 from typing import Any

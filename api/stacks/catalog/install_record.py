@@ -3,8 +3,6 @@
 The record is stored as a secret in the stack's namespace, and survives `stack rm`.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 

@@ -1,7 +1,5 @@
 """Plans and deploys an app catalog template as a stack."""
 
-from __future__ import annotations
-
 import difflib
 import re
 from collections.abc import Iterator, Mapping

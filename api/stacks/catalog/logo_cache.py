@@ -3,8 +3,6 @@
 The public collections' logos take 20 MB, which is too much for the replicated state.
 """
 
-from __future__ import annotations
-
 import base64
 import math
 import os

@@ -1,7 +1,5 @@
 """Finds the logos of the app catalog templates in a folder. The CLI uses this module too."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

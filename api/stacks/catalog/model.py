@@ -1,7 +1,5 @@
 """The request and response types of the app catalog API."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta, Struct

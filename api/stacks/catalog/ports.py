@@ -3,8 +3,6 @@
 If the template names no port for a route, the port is taken from the service's image. This module does no I/O.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple

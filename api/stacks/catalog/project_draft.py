@@ -1,7 +1,5 @@
 """The mutable compose project that is built from an app catalog template, and its output files."""
 
-from __future__ import annotations
-
 import io
 import posixpath
 import re

@@ -4,8 +4,6 @@ The files of each source are stored in the replicated state, so that all nodes o
 internet access.
 """
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Mapping
 from pathlib import Path

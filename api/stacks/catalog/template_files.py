@@ -4,8 +4,6 @@ A Coolify template is a file ``NAME.yaml``. A Dokploy template is a folder ``NAM
 Templates are looked up in the directories that those projects use, or else at the top level.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterator
 from pathlib import Path

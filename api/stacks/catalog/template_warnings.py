@@ -1,7 +1,5 @@
 """Finds the domains, URLs and placeholders in an app catalog template that will not work unchanged."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 

@@ -1,7 +1,5 @@
 """Represent and search app catalog templates, and pick the parser for their format (Coolify or Dokploy)."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Iterable, Mapping

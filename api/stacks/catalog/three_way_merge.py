@@ -3,8 +3,6 @@
 Unlike git, this accepts changes to adjacent lines from both sides, such as a new image next to the user's memory limit.
 """
 
-from __future__ import annotations
-
 import difflib
 from collections.abc import Iterator
 

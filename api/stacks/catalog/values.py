@@ -1,7 +1,5 @@
 """Provide the variable values (passwords, domains and settings) for installing an app catalog template."""
 
-from __future__ import annotations
-
 import base64
 import hmac
 import re

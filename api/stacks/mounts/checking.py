@@ -1,7 +1,5 @@
 """Checks the mounts of a deploy against the recorded homes, and plans the record of the new ones."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What each path of a stack's containers has now, and what a deploy would give it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from msgspec import Struct

@@ -3,8 +3,6 @@
 Versions before 0.9.0 stored only the files, and clients of those versions still do.
 """
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Mapping
 from pathlib import Path, PurePosixPath

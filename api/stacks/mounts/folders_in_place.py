@@ -1,7 +1,5 @@
 """The refusal and the notes for a project whose services use a node's folder in place, but not the project's own."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec.structs import replace

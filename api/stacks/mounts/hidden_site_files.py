@@ -4,8 +4,6 @@ A changed access rule is refused until the running site has the same file. Other
 that the site does not mount yet cannot be read, so the rules that it would hide must be mounted over it as secrets.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import posixpath

@@ -1,7 +1,5 @@
 """Makes a stack's backup settings follow the folders that it uses in place, after they were moved on their node."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 
 from msgspec.structs import replace

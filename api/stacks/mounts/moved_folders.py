@@ -1,7 +1,5 @@
 """The refusals for folders that were moved on the client's machine, where their data cannot simply follow."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from api.formats.compose.mounts.facts import MovedPaths, SourceHome

@@ -5,8 +5,6 @@ identity, by the git repository, or by the files. Without any of these, a projec
 it, or if the stack's own folder still exists beside it.
 """
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Iterator
 from itertools import chain, count

@@ -1,7 +1,5 @@
 """Finds the other stacks that use a project's folders. Under docker compose, they would all see the same files."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Literal
 

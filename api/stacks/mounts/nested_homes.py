@@ -1,7 +1,5 @@
 """The refusals for a source that lies inside another one, but has a separate home."""
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Iterator, Mapping
 

@@ -1,7 +1,5 @@
 """The homes whose project folder is not recorded, because a version before 0.9.0 deployed them, and their traces."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Literal
 

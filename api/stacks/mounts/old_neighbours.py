@@ -1,7 +1,5 @@
 """The refusal for a mount of another stack's folder, whose place a version before 0.9.0 has not recorded."""
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Iterator
 from pathlib import Path

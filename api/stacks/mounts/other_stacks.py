@@ -1,7 +1,5 @@
 """The refusals for folders whose data lives in another stack."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """The refusals for container paths that would change from written data to other files."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterable, Iterator
 

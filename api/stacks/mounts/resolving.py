@@ -1,7 +1,5 @@
 """Resolves a project's bind mounts, for a client that is about to build its images and upload its files."""
 
-from __future__ import annotations
-
 import trio
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """The facts that the checks of a deploy's mounts share, and the steps with which they offer a source a home."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from msgspec.structs import replace

@@ -4,8 +4,6 @@ The other checks recognise a folder by its origin. Until the stack's next deploy
 version has left: the stack's name and services, and the list of the files that it last copied to the volume.
 """
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Iterable, Iterator
 from difflib import SequenceMatcher

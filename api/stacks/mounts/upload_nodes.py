@@ -1,7 +1,5 @@
 """Chooses the node of a folder's new volume. The upload places the volume before the scheduler knows its services."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 
 from api.deploy_engine.model.desired_state import DesiredObjects

@@ -1,7 +1,5 @@
 """Runs the checks of a deploy's mounts, and raises the first refusal."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
 

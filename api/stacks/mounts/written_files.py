@@ -3,8 +3,6 @@
 A new version of the same file only gets a warning, because many entrypoints rewrite their configuration at each start.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import posixpath

@@ -1,7 +1,5 @@
 """Exports a stack's settings into its compose files, in a form that docker compose can read."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

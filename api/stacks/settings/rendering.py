@@ -5,8 +5,6 @@ specs. Every render applies all saved settings, including earlier changes whose 
 contribute only their manual changes and the secret versions that they use.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from typing import Any

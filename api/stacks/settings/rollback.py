@@ -1,7 +1,5 @@
 """Decides which stack settings (variables, domains and service fields) a rollback restores or keeps."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 

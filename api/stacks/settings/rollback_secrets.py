@@ -5,8 +5,6 @@ restored specs pin, and through the decrypted values that are stored with the fi
 `keep_secret_settings` handles the first, this module the second, and `plan_restore_files` the third.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping
 

@@ -1,7 +1,5 @@
 """Exports the spec of an app or job as a docker compose service. Does no I/O."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

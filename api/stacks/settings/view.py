@@ -1,7 +1,5 @@
 """API views of a stack's settings (variables, routes and service fields), and where each was defined."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any, Literal
 

@@ -3,8 +3,6 @@
 The files contain references instead, and the values are restored when such files are deployed again.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from typing import Any

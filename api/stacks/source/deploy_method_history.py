@@ -1,7 +1,5 @@
 """Looks up the method (compose, Helm, Kubernetes or Dockerfile) that a stack was deployed with."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from api.stacks.source.stored_files import is_generated_compose_file

@@ -7,8 +7,6 @@ its specs. It stores and deploys nothing. The old format is released, so this mo
 the rendering rules.
 """
 
-from __future__ import annotations
-
 import fnmatch
 import glob
 from collections.abc import Collection, Iterator

@@ -3,8 +3,6 @@
 A push keeps the stack's stored method. Only an explicit decision by a user changes it.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -4,8 +4,6 @@ The difference between the two results is then applied to the stack's specs, so 
 without a new deploy of the files.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from functools import partial
 from typing import Any

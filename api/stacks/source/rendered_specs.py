@@ -3,8 +3,6 @@
 Each deploy starts from the rendering. It is reconstructed if an older version last deployed the stack.
 """
 
-from __future__ import annotations
-
 import trio
 from msgspec.structs import replace
 

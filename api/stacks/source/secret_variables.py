@@ -1,7 +1,5 @@
 """Finds the secret variables in a stack's files and services, and keeps them secret when users set them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 from contextlib import suppress

@@ -3,8 +3,6 @@
 The files may contain passwords, so they are stored as a secret in the stack's namespace.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Collection, Mapping
 

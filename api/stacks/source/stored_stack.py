@@ -1,7 +1,5 @@
 """Applies settings to a stack's stored source (the specs from its files), for a settings change or rollback."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import trio

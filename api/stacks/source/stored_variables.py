@@ -4,8 +4,6 @@ The variables are kept in ``.env`` format, in a secret in the stack's namespace.
 edited and committed to git.
 """
 
-from __future__ import annotations
-
 import base64
 import re
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The ports on which a replica must listen before it gets requests."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from consensus.log.feature_levels import MEASURED_STATES

@@ -3,8 +3,6 @@
 A one-shot is an app that runs to completion, such as a database migration that other apps wait for.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from consensus.log.feature_levels import STACK_DEPLOYS, STACK_STATES

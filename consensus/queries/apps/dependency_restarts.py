@@ -3,8 +3,6 @@
 Such an app is said to "follow" the dependency. Both updates and manual restarts of the dependency count.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus.model.app import App

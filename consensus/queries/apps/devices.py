@@ -1,7 +1,5 @@
 """Queries about which of a node's devices, such as GPUs, are allocated to tasks."""
 
-from __future__ import annotations
-
 from consensus.model.node import Node
 from consensus.store.state import State
 

@@ -4,8 +4,6 @@ Other containers use these ports, such as the stack's own nginx or the clients o
 inferred, they delay a replica's readiness for a limited time. `awaited_ports` covers the ports that must be open.
 """
 
-from __future__ import annotations
-
 import math
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """Evaluates container images against security policies. The state machine and the API share these functions."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from msgspec import Struct

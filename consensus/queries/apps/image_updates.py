@@ -1,7 +1,5 @@
 """Queries for automatic image updates: which of an app's tags are polled, and which updates are due."""
 
-from __future__ import annotations
-
 from consensus.model.app import App
 from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.host_access import host_access, is_delegated_to_ordinary_users

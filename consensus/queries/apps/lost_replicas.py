@@ -1,7 +1,5 @@
 """Queries about replicas on lost nodes. They may still be running, so they are kept until a successor serves."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from consensus.log.feature_levels import AWAITED_REPLICAS

@@ -4,8 +4,6 @@ The names are derived on the replica's node rather than stored in the spec, so a
 app's list of allowed hosts never changes at the same moment as its domains, so there are several candidates.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import chain
 

@@ -1,7 +1,5 @@
 """Finds the apps, jobs and other objects that use a secret or config file, and the versions they use."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from typing import TypeVar
 

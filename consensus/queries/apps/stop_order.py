@@ -4,8 +4,6 @@ Each app stops only after the apps that depend on it. Only apps in the same name
 the stop of another user's app.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from consensus.model.app_spec import AppSpec

@@ -4,8 +4,6 @@ An unexpanded reference such as ``$(HIVEMIND_SECRET_PASSWORD)`` is publicly know
 as its password or key.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Container, Iterable, Iterator
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """Summarizes the stored results of backup integrity checks, for both the API and alerts."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Literal
 

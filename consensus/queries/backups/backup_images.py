@@ -1,7 +1,5 @@
 """Queries about the container images that a stack backup needs or lacks, with advice for missing ones."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from consensus.model.app_spec import AppSpec

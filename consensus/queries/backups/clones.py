@@ -1,7 +1,5 @@
 """Queries about stack clones and restore tests, which restore a backup into a separate namespace."""
 
-from __future__ import annotations
-
 import math
 
 from consensus.model.backup_policy import OFF, StackBackup

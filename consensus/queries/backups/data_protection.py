@@ -1,7 +1,5 @@
 """Determines whether apps' node-local data is protected by replication, backups, both or neither."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Literal
 

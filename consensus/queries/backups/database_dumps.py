@@ -1,7 +1,5 @@
 """Queries for database dumps: which container runs a backup schedule's commands, and whether it is allowed."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus.model.app import App

@@ -3,8 +3,6 @@
 These queries determine which containers must wait for the snapshots, and which point a rollback with data restores.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """Determines which node holds each host path of a stack, and whether the stack's backups may read it."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Sequence
 

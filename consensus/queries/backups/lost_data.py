@@ -3,8 +3,6 @@
 These queries see only the replicated state. The recovery itself asks the nodes and the backup targets what they hold.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 
 from msgspec import Struct

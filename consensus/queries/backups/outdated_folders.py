@@ -1,7 +1,5 @@
 """Finds project folders whose data was restored from a backup that is older than the stack's last deploy of files."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from consensus.model.restore import Restore

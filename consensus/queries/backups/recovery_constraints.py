@@ -1,7 +1,5 @@
 """Finds the placement constraints that would keep apps from running on the node that gets their recovered data."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from msgspec import Struct

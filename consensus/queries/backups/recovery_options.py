@@ -4,8 +4,6 @@ This is an estimate from the replicated state, for `volume info` and the `surviv
 about data that is already lost is in `lost_data`.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from typing import Literal

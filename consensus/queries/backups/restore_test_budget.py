@@ -4,8 +4,6 @@ All stacks get the same download limit per test. The part of the budget that sma
 that limit. Actual downloads therefore never have to be counted.
 """
 
-from __future__ import annotations
-
 import math
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """Decides whether and how a stack restore can be undone. An undo brings back what was replaced and is reachable."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace

@@ -3,8 +3,6 @@
 A restore fetches the data, stops the stack, and then replaces its volumes and specs in one step, the "swap".
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterator, Mapping
 

@@ -1,7 +1,5 @@
 """Queries for the cluster's backup policy: what it covers, when each stack is due, and what has no backup."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 

@@ -3,8 +3,6 @@
 Each such copy holds the data that the restore or deploy replaced. See `consensus.model.volume_copies.Undo`.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 

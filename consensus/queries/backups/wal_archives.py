@@ -1,7 +1,5 @@
 """Finds where a managed database archives its WAL, and checks that its options allow replication slots."""
 
-from __future__ import annotations
-
 from consensus.model.app_spec import AppSpec
 from consensus.model.backup import BackupSchedule
 from consensus.model.backup_policy import POLICY_ARCHIVE

@@ -1,7 +1,5 @@
 """Queries about stacks that a pipeline deploys from a git repository."""
 
-from __future__ import annotations
-
 from itertools import chain
 
 from consensus.log.feature_levels import SAVED_GIT_SOURCES

@@ -4,8 +4,6 @@
 clusters below feature level 7, and for their recovery points.
 """
 
-from __future__ import annotations
-
 import math
 
 from consensus.model.app import App

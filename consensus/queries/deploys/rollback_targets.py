@@ -1,7 +1,5 @@
 """Decides which deploys of a stack's history can be rolled back to."""
 
-from __future__ import annotations
-
 from consensus.model.added_database import find_added_database_volume
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import StackDeploy

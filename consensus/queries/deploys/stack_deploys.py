@@ -1,7 +1,5 @@
 """Lookups for a stack's deploys, and for the checkpoints, specs and settings that they refer to."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any
 

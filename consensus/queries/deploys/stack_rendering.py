@@ -1,7 +1,5 @@
 """Looks up a stack's stored source and the service specs rendered from it, and any unapplied settings."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus.model.stack_rendering import Rendering, Unapplied

@@ -1,7 +1,5 @@
 """The current deploy of a stack, and the recorded results of its migrations."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from consensus.model.added_database import find_added_database_volume

@@ -1,7 +1,5 @@
 """Decides which stack has the live files of a project folder that several stacks were deployed from."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec import Struct

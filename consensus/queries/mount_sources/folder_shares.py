@@ -3,8 +3,6 @@
 Afterwards the volume is of type `hostpath`, so other projects on that node can mount the same files.
 """
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Finds the volumes that are homes of mounted sources; see `consensus.model.mount_source`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from consensus.model.mount_source import join_sub_paths

@@ -4,8 +4,6 @@ Deploys refuse to create such a split, but earlier versions did not. Finding the
 whether a pair matters also depends on what is mounted.
 """
 
-from __future__ import annotations
-
 import posixpath
 import shlex
 from collections import defaultdict

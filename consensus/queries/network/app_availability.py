@@ -4,8 +4,6 @@ Only dependencies within a namespace count, so that no user can delay the reques
 stopping it.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Callable, Iterable
 

@@ -10,8 +10,6 @@ The domain of the dashboard and the API uses the default namespace and skips ste
 therefore serve that domain only if it is named after it, and only admins may upload such a certificate.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 
 from consensus.model.certificate import Certificate

@@ -4,8 +4,6 @@ A "trouble" is one node's report that a route returns errors or responds slowly.
 because the last report of a lost node is stale.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from consensus.model.app import App

@@ -5,8 +5,6 @@ names under a tenant's wildcard domain belong to that tenant. Users who are limi
 requests from apps in other namespaces. No app may use the domain of the dashboard and the API.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Set
 
 from consensus.model.app_spec import AppSpec

@@ -1,7 +1,5 @@
 """Service discovery: whether a service's name resolves to its virtual IP, and which replicas get its traffic."""
 
-from __future__ import annotations
-
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec, EndpointMode
 from consensus.model.service import Service

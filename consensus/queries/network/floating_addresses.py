@@ -1,7 +1,5 @@
 """Queries about floating IP addresses: which addresses are allowed, and which nodes may hold them."""
 
-from __future__ import annotations
-
 from consensus.model.floating_address import PROVIDER_TYPES, FloatingAddress
 from consensus.model.node import ConditionKind, Node, NodeStatus
 from consensus.model.overlay_network import Network, in_ranges

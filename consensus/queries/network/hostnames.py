@@ -5,8 +5,6 @@ restart or move creates a new container, in which a program such as RabbitMQ wou
 name.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 

@@ -5,8 +5,6 @@ workload off other nodes. Only a *guard* restricts placement. A guard is isolati
 isolated tenant, a cloned stack, a recovery dry run (rehearsal), a network policy or `internal`.
 """
 
-from __future__ import annotations
-
 from consensus.log.feature_levels import GUARDED_PLACEMENT
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec

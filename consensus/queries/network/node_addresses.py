@@ -1,7 +1,5 @@
 """Detects addresses that point at a cluster node itself, such as loopback, link-local and metadata addresses."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from itertools import chain

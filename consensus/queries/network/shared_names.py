@@ -1,7 +1,5 @@
 """Decides which namespace a name means on a shared network: the one that has had it there for longest."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Collection, Iterator
 

@@ -1,7 +1,5 @@
 """Finds domains saved in a stack's settings that none of its services serves, and suggests fixes."""
 
-from __future__ import annotations
-
 import shlex
 
 from consensus.log.feature_levels import REDIRECT_ADVICE

@@ -1,7 +1,5 @@
 """Reports the progress of a node drain, and why tasks and replicated volumes are still on the node."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from msgspec import Struct

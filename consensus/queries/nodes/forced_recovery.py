@@ -1,7 +1,5 @@
 """Finds the nodes that a forced recovery (`admin recover`) has left behind."""
 
-from __future__ import annotations
-
 from consensus.store.state import State
 
 

@@ -1,7 +1,5 @@
 """Checks whether a node may leave the cluster, and warns about the data that would be lost."""
 
-from __future__ import annotations
-
 from consensus.model.namespace import format_for_command
 from consensus.queries.volumes.copy_records import is_node_lost_or_removed
 from consensus.queries.volumes.data_transfers import list_sites_on_node

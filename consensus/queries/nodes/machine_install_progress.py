@@ -1,7 +1,5 @@
 """Authenticates and records the installation progress that a new cloud machine reports."""
 
-from __future__ import annotations
-
 import hmac
 
 from consensus.commands import ReportCloudMachine

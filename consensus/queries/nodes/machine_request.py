@@ -4,8 +4,6 @@ The token's secret is derived from the operation id, so every attempt to create 
 only its hash needs to be stored.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import ipaddress

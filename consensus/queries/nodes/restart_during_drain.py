@@ -5,8 +5,6 @@ the operation began, the operation may still start its replicas there. The drain
 others.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from consensus.log.feature_levels import STARTABLE_SUCCESSORS

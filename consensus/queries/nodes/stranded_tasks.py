@@ -1,7 +1,5 @@
 """Explains stranded tasks, whose volume data is on a node that cannot run them, and suggests remedies."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Explains which replicated volumes still depend on a node that is being drained, removed or deleted."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec import Struct

@@ -3,8 +3,6 @@
 A migration whose node is lost or drained gets no successor, because that could repeat work that is already done.
 """
 
-from __future__ import annotations
-
 from consensus.log.feature_levels import STACK_DEPLOYS, STACK_STATES
 from consensus.model.app import App
 from consensus.model.app_spec import STACK_LABEL

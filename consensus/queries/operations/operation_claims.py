@@ -4,8 +4,6 @@ Claims act as locks between operations such as backups, deploys and restores. Th
 rows rather than stored, so a claim can never leak. `operation_conflicts.py` decides which claims conflict.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 
 from msgspec import Struct

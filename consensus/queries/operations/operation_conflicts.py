@@ -9,8 +9,6 @@ Waits must not form a cycle. To prevent deadlock, a waiting operation does not y
 no step may wait for an activity that is itself waiting for the step's operation.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 
 from msgspec import Struct

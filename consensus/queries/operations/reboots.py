@@ -1,7 +1,5 @@
 """Queries for rolling reboots: the current run, and how many volume copies are available."""
 
-from __future__ import annotations
-
 from consensus.model.node import NodeStatus
 from consensus.model.rolling_reboot import RebootRun
 from consensus.model.volume_group import VolumeGroup

@@ -1,7 +1,5 @@
 """Lists the long-running operations that are waiting for another operation, with user-facing descriptions."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from functools import partial
 

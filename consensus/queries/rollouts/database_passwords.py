@@ -3,8 +3,6 @@
 These queries find the database server that a password secret belongs to, and the apps that still use an older password.
 """
 
-from __future__ import annotations
-
 from consensus.log.feature_levels import DATABASE_PASSWORDS
 from consensus.model.added_database import find_added_database_volume, make_password_secret_name, sets_password_at_start
 from consensus.model.app import App

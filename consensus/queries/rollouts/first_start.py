@@ -3,8 +3,6 @@
 No deployment monitors them, because there is nothing to roll back to.
 """
 
-from __future__ import annotations
-
 from consensus.model.app import App
 from consensus.model.container_findings import LOOPS_FOR_S, LOOPS_FROM
 from consensus.queries.rollouts.rollout_progress import find_serving_since_s

@@ -5,8 +5,6 @@ containers, that version runs regardless of their later state, even if a rollbac
 migration.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator
 

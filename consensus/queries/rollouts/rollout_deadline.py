@@ -6,8 +6,6 @@ has its own deadline. It is also suspended during a node's limited wait for infe
 that work ends.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from consensus.log.feature_levels import PATIENT_ROLLOUTS

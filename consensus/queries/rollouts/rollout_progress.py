@@ -1,7 +1,5 @@
 """Measures the progress of an app's deployment (rollout), both for the leader's decisions and for users."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from consensus.encoding.timestamp import format_utc

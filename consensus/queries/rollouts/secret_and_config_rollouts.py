@@ -5,8 +5,6 @@ that a rollback is not reverted automatically. The password of a database create
 exception, because its server accepts only the newest version.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from consensus.model.app import App

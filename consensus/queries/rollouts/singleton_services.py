@@ -5,8 +5,6 @@ would notice a gap. Many servers declare no port in a compose file, so the decis
 node observes.
 """
 
-from __future__ import annotations
-
 from consensus.log.feature_levels import PATIENT_ROLLOUTS
 from consensus.model.app import App
 from consensus.model.app_spec import STACK_LABEL, AppSpec

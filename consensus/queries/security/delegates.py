@@ -3,8 +3,6 @@
 Examples are pipelines, scheduled jobs, backup schedules, image updates, alert receivers and log exports.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 

@@ -3,8 +3,6 @@
 The encrypted fields are those whose names end with `_sealed`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import TypeVar
 

@@ -4,8 +4,6 @@ Such an object (a "delegate") acts without an API request. This is the only plac
 current permissions. "Power" means node-level privileges.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from consensus.authorization import grants

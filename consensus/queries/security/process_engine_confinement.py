@@ -4,8 +4,6 @@ The process engine runs workloads without containers, as the daemon's own user. 
 limited to some namespaces must not get that access.
 """
 
-from __future__ import annotations
-
 from consensus.log.feature_levels import CONFINED_WORKLOADS
 from consensus.store.state import State
 

@@ -4,8 +4,6 @@ These settings determine where an object that acts for its owner sends data, who
 the object runs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """Queries about single sign-on users, who log in through an OpenID Connect provider."""
 
-from __future__ import annotations
-
 from consensus.encoding.timestamp import format_utc
 from consensus.model.login_provider import LoginProvider, ProviderUser
 from consensus.model.sizes_and_durations import duration_s

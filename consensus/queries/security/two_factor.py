@@ -1,7 +1,5 @@
 """Queries about two-factor authentication: which users have it, and which must set it up."""
 
-from __future__ import annotations
-
 from consensus.model.second_factor import AuthSettings, SecondFactor
 from consensus.model.setting import read_settings_section
 from consensus.model.user import User

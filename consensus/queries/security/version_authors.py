@@ -1,7 +1,5 @@
 """Determines the permission level with which a version of a secret or config file was written."""
 
-from __future__ import annotations
-
 from consensus.authorization import grants
 from consensus.authorization.access import CHANGE_NODES, VIEW_ENV
 from consensus.model.config_file import ConfigVersion

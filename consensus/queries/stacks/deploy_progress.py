@@ -3,8 +3,6 @@
 The leader uses the result to advance or fail the deploy, and users see it as the deploy's status.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from typing import Any, Literal

@@ -3,8 +3,6 @@
 The steps only describe a deploy for people. No decision depends on them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from consensus.model.app import App

@@ -3,8 +3,6 @@
 The records are described in `consensus.model.migration_record`.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable, Iterator, Sequence
 

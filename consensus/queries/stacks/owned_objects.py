@@ -1,7 +1,5 @@
 """Finds the objects that a stack owns, which are deleted with it: those created by its deploys or by cloning."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from consensus.model.app_spec import STACK_LABEL

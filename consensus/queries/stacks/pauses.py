@@ -4,8 +4,6 @@
 deploy starts the service, so that the deploy's rollback returns to the pause.
 """
 
-from __future__ import annotations
-
 from consensus.model.app import App
 from consensus.model.job import Job
 from consensus.model.namespace import format_for_command

@@ -1,7 +1,5 @@
 """Per-tenant concurrency limit for pipeline runs: decides which runs must queue behind others."""
 
-from __future__ import annotations
-
 from consensus.model.pipeline_run import PipelineRun
 from consensus.store import secondary_indexes
 from consensus.store.quota_usage import find_tenant_with_compute_quota

@@ -3,8 +3,6 @@
 A preview is a temporary copy of a stack, deployed from a pull request into its own namespace.
 """
 
-from __future__ import annotations
-
 import enum
 
 from msgspec.structs import replace

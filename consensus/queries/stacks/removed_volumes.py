@@ -1,7 +1,5 @@
 """Finds the anonymous volumes that a rollback gives back to a service that it creates again."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from msgspec.structs import replace

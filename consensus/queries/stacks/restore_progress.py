@@ -1,7 +1,5 @@
 """Computes the progress of a restored stack's services, using the same rules as for a deploy."""
 
-from __future__ import annotations
-
 from consensus.model.namespace import strip_namespace
 from consensus.model.ownership import Person
 from consensus.model.restore import Restore, RestoreStatus, VolumeRestore

@@ -4,8 +4,6 @@ Fields that the cluster changes automatically do not count. Neither do secrets a
 not in the repository.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator
 from typing import Any, Literal

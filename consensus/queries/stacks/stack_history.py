@@ -3,8 +3,6 @@
 A deploy keeps its own number. Every other entry is numbered after the preceding deploy: 7.1, 7.2.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 
 from msgspec import Struct

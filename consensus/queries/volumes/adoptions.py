@@ -1,7 +1,5 @@
 """Queries about adoptions, in which a stack takes over a running Docker Compose project and its data."""
 
-from __future__ import annotations
-
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.compose_adoption import AdoptedProject, Adoption, AdoptionStage
 from consensus.model.sizes_and_durations import format_size

@@ -4,8 +4,6 @@ Database files are not always portable. For example, PostgreSQL's trigram indexe
 and silently miss rows after a move between x86-64 and arm64.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator
 

@@ -3,8 +3,6 @@
 A live copy is the data that containers use. A kept copy is replaced data that is retained for recovery.
 """
 
-from __future__ import annotations
-
 from consensus.log.feature_levels import SOURCE_HOMES, VOLUME_COPIES
 from consensus.model.alert import AlertKind
 from consensus.model.namespace import strip_namespace

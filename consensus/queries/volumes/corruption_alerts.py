@@ -1,7 +1,5 @@
 """Computes alerts about corrupted volume data from the reports of the nodes' storage pools."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from consensus.model.alert import AlertKind, Severity

@@ -6,8 +6,6 @@ called a hold. The alert serves as the record of the hold, because detecting the
 the state machine cannot read.
 """
 
-from __future__ import annotations
-
 import shlex
 
 from consensus.model.alert import AlertKind

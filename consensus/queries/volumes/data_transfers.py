@@ -5,8 +5,6 @@ mounts that a user added to a stack's service are filled. Mounts declared in the
 Files that cannot go into the volume are saved as a kept (retained) copy of it. See model/data_transfer.py.
 """
 
-from __future__ import annotations
-
 from consensus.model.app import App
 from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.data_transfer import DataTransfer

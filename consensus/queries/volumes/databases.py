@@ -4,8 +4,6 @@ A database streams its WAL to a node with a mirror of its volume. The stream is 
 have every acknowledged commit. See `consensus.model.database`.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus.log.feature_levels import ANNOUNCED_SERVERS

@@ -4,8 +4,6 @@ These queries determine which volumes a response waits for, and which mirrors ha
 may write through any app that it reaches, so a route covers all replicated volumes in its namespace.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from consensus.model.app import App

@@ -3,8 +3,6 @@
 The former writer's data is retained as a "kept copy" and compared with the volume.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from consensus.model.namespace import qualify_name, strip_namespace

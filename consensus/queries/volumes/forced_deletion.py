@@ -1,7 +1,5 @@
 """Finds the tasks that the forced deletion of a volume stops."""
 
-from __future__ import annotations
-
 from consensus.log.feature_levels import STOPPED_VOLUME_USERS
 from consensus.model.task import Task
 from consensus.store.state import State

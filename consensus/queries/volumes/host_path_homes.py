@@ -8,8 +8,6 @@ Not pinned are global apps, apps with several replicas, and a replica that may f
 new user whose node affinity or tenant excludes the home, since it asks for another node's directory.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 from shlex import quote
 

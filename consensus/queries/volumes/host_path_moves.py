@@ -3,8 +3,6 @@
 A move copies nothing. It records that a person has put the files on the other node.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator
 from shlex import quote

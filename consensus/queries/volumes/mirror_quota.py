@@ -5,8 +5,6 @@ volumes mounted with it and on the cluster's default, so it is computed on deman
 because the cluster deletes them. Snapshots that are in use cannot be deleted, so they are counted here.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 
 from consensus.model.tenant import NO_USAGE, RequestedResources, Tenant

@@ -4,8 +4,6 @@ The cluster creates them with a label that names the app. An existing volume wit
 is never used for a replica. A user may create a volume with the label, for example to restore a backup.
 """
 
-from __future__ import annotations
-
 from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import strip_namespace
 from consensus.store.state import State

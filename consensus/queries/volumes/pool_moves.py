@@ -5,8 +5,6 @@ and their successors get the new revision, so the move and the update share one 
 the copy, which may take hours.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from consensus.model.app import App

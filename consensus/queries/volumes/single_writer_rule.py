@@ -7,8 +7,6 @@ that are both meant to run, or if their mounts are `shared`. An app that has tak
 as its successor (`volume_sharing`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from consensus.log.feature_levels import FIELDS_SINCE

@@ -3,8 +3,6 @@
 See `consensus.model.pre_update_snapshot`.
 """
 
-from __future__ import annotations
-
 from consensus.model.pre_update_snapshot import UpdateSnapshot
 from consensus.model.setting import read_settings_section
 from consensus.model.task import Task

@@ -4,8 +4,6 @@ A volume group is a set of volumes that are mounted together ("companions"), and
 One node, the writer, has the live data, and other nodes hold read-only mirrors.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from itertools import islice

@@ -4,8 +4,6 @@ A renamed service, or a service to which a deploy has moved a volume, must not w
 writer. This also applies while both are being updated, and if only one of the two updates is rolled back.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Literal
 

@@ -1,7 +1,5 @@
 """Runs lego to set an ACME challenge's record at the user's DNS provider, and to remove it afterwards."""
 
-from __future__ import annotations
-
 import re
 import socket
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping

@@ -5,8 +5,6 @@ documents for the DNS provider, and none that name a file. As a result, variable
 lego itself or cloud SDKs are rejected.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Mapping
 from urllib.parse import quote, quote_plus

@@ -3,8 +3,6 @@
 lego never runs as root, and keys and credentials are never put on its command line or on disk.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import socket

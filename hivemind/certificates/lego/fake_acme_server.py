@@ -3,8 +3,6 @@
 It serves one challenge for one run of lego, and never issues a certificate.
 """
 
-from __future__ import annotations
-
 import base64
 import secrets
 import socket

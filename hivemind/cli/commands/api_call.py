@@ -1,7 +1,5 @@
 """The ``hivemind api`` command, which sends a raw request to any path of the API."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

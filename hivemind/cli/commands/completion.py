@@ -3,8 +3,6 @@
 connection/name_completion.py completes the names of resources.
 """
 
-from __future__ import annotations
-
 import click
 from click.shell_completion import get_completion_class
 

@@ -5,8 +5,6 @@ namespace, which selects that file's project. A path is recognised by containing
 project in the current directory.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from hivemind.cli.compat.translation_rules import CommandTranslation

@@ -3,8 +3,6 @@
 The other kubectl commands are translated in translation_rules.py.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 

@@ -1,7 +1,5 @@
 """Translate ``docker service create`` and ``docker service update`` to Hivemind commands. Does no I/O."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Sequence

@@ -12,8 +12,6 @@ instead. The pattern syntax is:
     ...                   all remaining words, in order. In the Hivemind command, `--...` stands for those after --
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from itertools import takewhile

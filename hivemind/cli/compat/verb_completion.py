@@ -1,7 +1,5 @@
 """Shell completion for the word that follows another tool's verb, such as kubectl's ``get``."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import click

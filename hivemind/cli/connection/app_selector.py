@@ -1,7 +1,5 @@
 """Find apps by label selector, for the CLI's ``--selector`` flag."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 import click

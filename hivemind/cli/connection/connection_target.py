@@ -5,8 +5,6 @@ ssh does with a host key. All other commands use that pin and never fall back to
 a remote ``http://`` URL is upgraded to TLS if the node supports it, and is otherwise used with a warning.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Sequence

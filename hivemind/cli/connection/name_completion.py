@@ -1,7 +1,5 @@
 """Shell completion for the names of apps, nodes and other resources in CLI arguments."""
 
-from __future__ import annotations
-
 import io
 import os
 from collections.abc import Callable, Sequence

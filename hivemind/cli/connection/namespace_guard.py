@@ -5,8 +5,6 @@ reason is that Hivemind's first version had cluster-wide names. This suits read-
 db` must not delete another project's `db`.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any, TypeVar

@@ -4,8 +4,6 @@ This module chooses the node before a command's first request; `hivemind.client.
 Failover requires a pinned CA. A node receives credentials only after it has presented a certificate from that CA.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Sequence
 from urllib.parse import urlsplit

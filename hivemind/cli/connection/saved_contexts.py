@@ -4,8 +4,6 @@ They are stored in ~/.hivemind/contexts.json. The current context's token is als
 other clients.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from urllib.parse import urlsplit

@@ -1,7 +1,5 @@
 """The options that all CLI commands share: server, credentials, namespace and output format."""
 
-from __future__ import annotations
-
 import functools
 import os
 import re

@@ -1,7 +1,5 @@
 """Shared CLI options for a backup location, its passphrase and a recovery point."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Mapping
 from datetime import UTC

@@ -1,7 +1,5 @@
 """The click parameter type for timeouts and other durations."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

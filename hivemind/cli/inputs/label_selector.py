@@ -3,8 +3,6 @@
 Examples: ``tier=web,env!=test``, ``env in (test, prod)``, ``tier`` and ``!tier``.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Combine click options into groups that several commands can share."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any, TypeVar
 

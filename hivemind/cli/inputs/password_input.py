@@ -3,8 +3,6 @@
 This keeps them out of the shell history and the process list.
 """
 
-from __future__ import annotations
-
 import getpass
 import sys
 import warnings

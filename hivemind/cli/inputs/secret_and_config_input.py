@@ -4,8 +4,6 @@ They come from a file, standard input or a prompt. They are never passed as argu
 history.
 """
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """CLI flags that take the path of a file containing a secret."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, TypeVar

@@ -1,7 +1,5 @@
 """Read API request bodies from YAML and JSON files, in any common text encoding."""
 
-from __future__ import annotations
-
 import json
 import re
 from decimal import Decimal

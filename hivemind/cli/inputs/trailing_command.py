@@ -1,7 +1,5 @@
 """Click commands whose arguments are a target, such as a container, followed by a command line to run there."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click

@@ -1,7 +1,5 @@
 """Interleave the lines of several logs for display. Does no I/O."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Format the locations of mounts for CLI output. Does no I/O. Older servers return no mounts."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 

@@ -3,8 +3,6 @@
 Older servers return none of the replication fields.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 

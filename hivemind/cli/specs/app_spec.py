@@ -1,7 +1,5 @@
 """Build the body of ``POST /deploy`` from a spec file and the flags of ``app deploy``."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any

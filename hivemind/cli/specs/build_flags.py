@@ -3,8 +3,6 @@
 Each flag is named after the field that it sets.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import click

@@ -1,7 +1,5 @@
 """Parse the arguments for a container's command, which follow ``--`` on the command line."""
 
-from __future__ import annotations
-
 import click
 
 from hivemind.terminal.notes_and_exit_codes import print_note

@@ -3,8 +3,6 @@
 Also expands the short syntax that compose files allow for the same settings.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Mapping, Sequence
 from typing import Any

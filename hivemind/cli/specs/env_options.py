@@ -1,7 +1,5 @@
 """CLI flags for a container's environment variables, as in ``docker run`` and ``docker service update``."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from pathlib import Path

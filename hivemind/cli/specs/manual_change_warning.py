@@ -1,7 +1,5 @@
 """Detect apps and jobs that belong to a stack, to warn that the next stack deploy reverts direct changes."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -4,8 +4,6 @@ Examples: ``data:/data`` for a volume, ``/srv/data:/data:ro`` for a bind mount, 
 Secrets and configs use ``token:/etc/token`` for a file, and ``TOKEN=token`` for an environment variable.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Convert the flags of ``hivemind set`` to a patch of a stack service's settings."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from contextlib import suppress

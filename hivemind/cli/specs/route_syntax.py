@@ -1,7 +1,5 @@
 """Parse the short route syntax, such as ``shop.example.com/api=8080``, in ``--domain`` and spec files."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

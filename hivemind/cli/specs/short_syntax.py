@@ -1,7 +1,5 @@
 """Parse Docker's short syntax for spec fields, such as ``8080:80`` for a port, in CLI flags and spec files."""
 
-from __future__ import annotations
-
 import ipaddress
 import os
 import re

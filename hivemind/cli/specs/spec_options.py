@@ -1,7 +1,5 @@
 """The app spec flags shared by ``app deploy``, ``app plan``, ``app update`` and ``set``."""
 
-from __future__ import annotations
-
 import click
 
 from hivemind.cli.inputs.option_groups import combine_options

@@ -1,7 +1,5 @@
 """The flags for an update strategy, and their translation to the API's `strategy`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The ``--unset`` flag, which resets spec fields to their defaults."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Generate CLI command groups for simple CRUD resource types, which are always written as a whole."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Lists the data that a command deletes, and prompts for confirmation at a terminal. Scripts get no prompt."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any

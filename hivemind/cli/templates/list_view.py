@@ -1,7 +1,5 @@
 """The flags shared by all ``ls`` commands, which filter, sort and format the listed rows."""
 
-from __future__ import annotations
-
 import functools
 import json
 import re

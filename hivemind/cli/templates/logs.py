@@ -3,8 +3,6 @@
 A container's stdout is printed to stdout, and its stderr to stderr.
 """
 
-from __future__ import annotations
-
 import functools
 import math
 import os

@@ -1,7 +1,5 @@
 """Templates for CLI commands that send a single request, such as ls, info and delete."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from typing import TYPE_CHECKING, Any

@@ -1,7 +1,5 @@
 """Wait until a node is drained, showing volume moves and anything that blocks the drain."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections import Counter

@@ -1,7 +1,5 @@
 """Follows the pipeline run that builds and deploys a git stack."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any

@@ -1,7 +1,5 @@
 """Follow a rolling reboot of nodes from the CLI, even while the node that serves the API is down."""
 
-from __future__ import annotations
-
 import sys
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Prints the log and the result of a pipeline run."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from typing import TYPE_CHECKING, Any
 

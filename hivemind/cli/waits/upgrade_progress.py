@@ -1,7 +1,5 @@
 """Follow a cluster upgrade from the CLI, even while the node that serves the API restarts."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

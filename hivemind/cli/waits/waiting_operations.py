@@ -1,7 +1,5 @@
 """Tell the CLI user about cluster operations that are queued behind another operation."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any, TypeVar
 

@@ -1,7 +1,5 @@
 """Client methods that stream large downloads and uploads: backups, volume data, files and build contexts."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import AbstractAsyncContextManager

@@ -1,7 +1,5 @@
 """An iterator over the chunks or lines of a streamed HTTP response, with safe cleanup."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from typing import Generic, Self, TypeVar
 

@@ -1,7 +1,5 @@
 """Client methods that fetch container logs, or follow them line by line."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager
 

@@ -4,8 +4,6 @@ List methods accept `limit`, `offset`, `sort`, `order`, and any scalar field as 
 errors as `request`, and UnexpectedAnswer if the response does not match its expected type.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

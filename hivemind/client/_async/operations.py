@@ -1,7 +1,5 @@
 """The base class of the client's typed methods for each resource type."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, TypeVar
 

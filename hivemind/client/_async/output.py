@@ -1,7 +1,5 @@
 """Iterators over a container's stdout and stderr, as streamed by the API."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, aclosing

@@ -1,7 +1,5 @@
 """The client's basic request methods, with retries. Subclasses provide the HTTP transport."""
 
-from __future__ import annotations
-
 import os
 from abc import abstractmethod
 from collections.abc import AsyncIterator, Mapping

@@ -1,7 +1,5 @@
 """The client's HTTP transport, which sends requests and streams with httpx2."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence

@@ -1,8 +1,6 @@
 # Made from _async by scripts/sync_client.py; change it there.
 """Client methods that stream large downloads and uploads: backups, volume data, files and build contexts."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager

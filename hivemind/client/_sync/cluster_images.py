@@ -1,8 +1,6 @@
 # Made from _async by scripts/sync_client.py; change it there.
 """The operations of cluster images."""
 
-from __future__ import annotations
-
 from hivemind.client import models
 from hivemind.client._sync.operations import SyncOperations, given
 from hivemind.client.answers import typed

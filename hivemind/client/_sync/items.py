@@ -1,8 +1,6 @@
 # Made from _async by scripts/sync_client.py; change it there.
 """An iterator over the chunks or lines of a streamed HTTP response, with safe cleanup."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Generic, Self, TypeVar
 

@@ -1,8 +1,6 @@
 # Made from _async by scripts/sync_client.py; change it there.
 """Client methods that fetch container logs, or follow them line by line."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import AbstractContextManager
 

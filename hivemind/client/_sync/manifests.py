@@ -1,8 +1,6 @@
 # Made from _async by scripts/sync_client.py; change it there.
 """The operations of manifests."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

@@ -1,8 +1,6 @@
 # Made from _async by scripts/sync_client.py; change it there.
 """The operations of all nouns."""
 
-from __future__ import annotations
-
 from hivemind.client._sync.access import SyncAccessMethods
 from hivemind.client._sync.addresses import SyncAddressMethods
 from hivemind.client._sync.app_requests import SyncAppRequestMethods

@@ -1,8 +1,6 @@
 # Made from _async by scripts/sync_client.py; change it there.
 """The base class of the client's typed methods for each resource type."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, TypeVar
 

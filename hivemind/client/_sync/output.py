@@ -1,8 +1,6 @@
 # Made from _async by scripts/sync_client.py; change it there.
 """Iterators over a container's stdout and stderr, as streamed by the API."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, ExitStack, closing

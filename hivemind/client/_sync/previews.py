@@ -1,8 +1,6 @@
 # Made from _async by scripts/sync_client.py; change it there.
 """The operations of previews."""
 
-from __future__ import annotations
-
 from hivemind.client import models
 from hivemind.client._sync.operations import SyncOperations
 from hivemind.client.address import path_part

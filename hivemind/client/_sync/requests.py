@@ -1,8 +1,6 @@
 # Made from _async by scripts/sync_client.py; change it there.
 """The client's basic request methods, with retries. Subclasses provide the HTTP transport."""
 
-from __future__ import annotations
-
 import os
 from abc import abstractmethod
 from collections.abc import Iterator, Mapping

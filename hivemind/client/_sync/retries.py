@@ -1,8 +1,6 @@
 # Made from _async by scripts/sync_client.py; change it there.
 """Retry failed API requests and streams, with backoff and failover to a node that is up to date."""
 
-from __future__ import annotations
-
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence

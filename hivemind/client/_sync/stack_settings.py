@@ -1,8 +1,6 @@
 # Made from _async by scripts/sync_client.py; change it there.
 """The operations of stack settings."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,8 +1,6 @@
 # Made from _async by scripts/sync_client.py; change it there.
 """The client's HTTP transport, which sends requests and streams with httpx2."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Generator, Iterator, Mapping, Sequence

@@ -53,8 +53,6 @@ volume_files   volume files
 volumes        volumes
 """
 
-from __future__ import annotations
-
 from hivemind.client.models.access import (
     Alert,
     AlertCause,

@@ -1,7 +1,5 @@
 """Response types that several API operations share."""
 
-from __future__ import annotations
-
 from typing import Generic, TypeVar
 
 from msgspec import Struct

@@ -9,8 +9,6 @@ intervals, because a request whose response was lost may still take effect, and 
 hand.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Awaitable, Callable

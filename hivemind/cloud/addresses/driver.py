@@ -1,7 +1,5 @@
 """The interface for looking up and reassigning floating IP addresses at a cloud provider."""
 
-from __future__ import annotations
-
 from typing import Protocol, runtime_checkable
 
 from msgspec import Struct

@@ -5,8 +5,6 @@ packets. A failover therefore needs no help from the failed node, and packets th
 response.
 """
 
-from __future__ import annotations
-
 import errno
 import ipaddress
 import math

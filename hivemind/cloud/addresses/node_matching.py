@@ -5,8 +5,6 @@ Does no I/O.
 Private addresses and names are not used for matching, because machines in other networks may have the same ones.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Collection, Mapping, Sequence
 

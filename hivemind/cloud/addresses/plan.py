@@ -4,8 +4,6 @@ An address moves only to a node with better `NodeFitness` than its holder, so it
 recovers.
 """
 
-from __future__ import annotations
-
 import enum
 import math
 from collections.abc import Collection, Mapping

@@ -1,7 +1,5 @@
 """The leader's autoscaling controller, which periodically plans and executes changes to node pools."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from uuid import uuid4

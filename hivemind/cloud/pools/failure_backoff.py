@@ -4,8 +4,6 @@ A machine fails if the provider rejects it, if it never joins, or if its node st
 machine of the pool works, the pool is changed, or a day has passed (`MachineTimings.remember_s`).
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from consensus.encoding.timestamp import format_utc

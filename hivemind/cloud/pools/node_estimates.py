@@ -3,8 +3,6 @@
 Does no I/O.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace

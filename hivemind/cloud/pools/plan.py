@@ -3,8 +3,6 @@
 It also explains to users why a pool is not scaling further.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterator, Mapping
 

@@ -1,7 +1,5 @@
 """Read this machine's firewall rules and network interfaces for `hivemind doctor`. Changes nothing."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import socket

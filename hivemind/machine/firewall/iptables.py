@@ -3,8 +3,6 @@
 nft also lists the rules of iptables-nft, but without the arguments of their extensions.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 

@@ -1,7 +1,5 @@
 """Parse the output of `nft --json list ruleset` (libnftables-json(5)) into firewall rules. Does no I/O."""
 
-from __future__ import annotations
-
 import json
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence

@@ -4,8 +4,6 @@ An unsupported condition may be true or false. The simulation follows both cases
 agree.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Iterator, Mapping, Sequence
 from ipaddress import IPv4Network, IPv6Network, ip_network

@@ -1,7 +1,5 @@
 """The daemon components that manage floating IP addresses on LANs."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 import trio

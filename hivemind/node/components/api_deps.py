@@ -1,7 +1,5 @@
 """Builds the API's dependencies from the node's components."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import trio

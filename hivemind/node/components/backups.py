@@ -1,7 +1,5 @@
 """The daemon components that back up and restore the volumes and host paths of this node."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
 

@@ -1,7 +1,5 @@
 """The daemon components that obtain, renew and serve TLS certificates for domains."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from consensus import clock

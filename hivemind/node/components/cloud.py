@@ -1,7 +1,5 @@
 """The daemon components that create machines and move floating IP addresses at cloud providers."""
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Awaitable, Callable
 

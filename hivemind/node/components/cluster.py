@@ -1,7 +1,5 @@
 """The daemon components for cluster membership: the cluster view, state consistency checks, join and leave."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 

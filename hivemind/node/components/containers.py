@@ -1,7 +1,5 @@
 """The daemon components that run this node's containers, and keep their logs and usage metrics."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Awaitable, Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """The daemon components that act where this node leads: the orchestrator, the stack drivers and their watchers."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from api.dispatch.call import SharedApiServices

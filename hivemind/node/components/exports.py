@@ -1,7 +1,5 @@
 """The daemon components that export metrics, traces, logs and alerts to external systems."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Collection
 from functools import partial
 

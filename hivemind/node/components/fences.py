@@ -3,8 +3,6 @@
 A fence blocks a container's network traffic when this node's lease on the volume expires.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 

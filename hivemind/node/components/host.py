@@ -1,7 +1,5 @@
 """The daemon components that monitor this machine and report its capacity, host paths and conditions."""
 
-from __future__ import annotations
-
 from hivemind.node.core import NodeCore
 from hivemind.node.host.facts_reporter import FactsReporter
 from runtime.file_identity import read_machine_id

@@ -1,7 +1,5 @@
 """The daemon components for images: pulls, builds, scans, the cluster's registry, and image cleanup."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
 

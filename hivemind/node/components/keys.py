@@ -1,7 +1,5 @@
 """The daemon components that hold the cluster's keys, decrypt secrets with them, and rotate them."""
 
-from __future__ import annotations
-
 from consensus import clock
 from hivemind.credentials.ca_rotation import CaRotator
 from hivemind.credentials.certificate_renewal import CertificateRenewer

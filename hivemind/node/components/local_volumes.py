@@ -1,7 +1,5 @@
 """The daemon components that provide the volumes which this node's containers mount."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

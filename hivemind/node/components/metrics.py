@@ -1,7 +1,5 @@
 """Registers the metrics of all of a node's components."""
 
-from __future__ import annotations
-
 from hivemind.node.components.cluster import ClusterComponents
 from hivemind.node.components.containers import ContainerComponents
 from hivemind.node.components.images import ImageComponents

@@ -1,7 +1,5 @@
 """The daemon components for container networking: published ports, firewall rules, DNS and the overlay."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 

@@ -1,7 +1,5 @@
 """The daemon components that run build-and-deploy pipelines."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
 

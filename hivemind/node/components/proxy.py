@@ -1,7 +1,5 @@
 """The daemon components for the reverse proxy, which serves the domains of apps and of the API."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 import trio

@@ -1,7 +1,5 @@
 """The daemon components for disaster recovery: they back up the cluster state and finish a cluster restore."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

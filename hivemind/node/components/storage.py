@@ -1,7 +1,5 @@
 """The daemon components that move, replicate and back up the data in this node's volumes."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 from hivemind.node.components.backups import BackupComponents

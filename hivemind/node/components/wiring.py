@@ -8,8 +8,6 @@
 Nothing runs yet: `Daemon` (daemon.py) starts and stops the components.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 from consensus.model.setting import read_settings_section

@@ -3,8 +3,6 @@
 The files are analysed in a child process, so that they cannot block the daemon.
 """
 
-from __future__ import annotations
-
 import signal
 import tempfile
 from collections.abc import Sequence

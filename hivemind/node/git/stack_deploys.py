@@ -5,8 +5,6 @@ child reaches this node's API through a loopback port that is open only during t
 be on another address or require client certificates.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from pathlib import Path

@@ -6,8 +6,6 @@ interface, with one exception: it switches back to its original address when tha
 link during a long outage.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from ipaddress import ip_address
 

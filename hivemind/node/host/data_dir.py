@@ -1,7 +1,5 @@
 """Prepares the daemon's data directory, and clears it after the node has left the cluster."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path

@@ -4,8 +4,6 @@ The process engine runs commands directly on the machine, without containers. Ta
 there just because Docker starts later than the daemon.
 """
 
-from __future__ import annotations
-
 import os
 import platform
 from pathlib import Path

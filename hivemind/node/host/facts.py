@@ -1,7 +1,5 @@
 """Gathers this node's facts (engine, capacity and addresses), which the daemon reports at each start."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import psutil

@@ -3,8 +3,6 @@
 They are reported again when the container engine comes back, the machine is resized, or an upgrade is confirmed.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from pathlib import Path

@@ -3,8 +3,6 @@
 Both deliberately outlive their daemon, and would keep holding the domains' ports and the floating IP addresses.
 """
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A file lock that allows only one daemon per data directory. It is released when the process exits."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 from collections.abc import Iterator

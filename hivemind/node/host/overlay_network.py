@@ -1,7 +1,5 @@
 """Runs this node's end of the overlay network, which connects the containers of all nodes."""
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 

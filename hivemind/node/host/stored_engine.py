@@ -4,8 +4,6 @@ The daemon may start before its engine responds. It must not move the tasks to a
 the engine, because the cluster may need its Raft vote.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

@@ -5,8 +5,6 @@ The name of each backup object identifies the cluster that wrote it, so each clu
 both raise the alert.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable, Iterable
 

@@ -4,8 +4,6 @@ The daemon creates a marker file in the data directory at startup, and deletes i
 exists at startup, the previous daemon was killed, failed, or lost power. The file stores the times of such startups.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 

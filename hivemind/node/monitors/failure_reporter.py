@@ -3,8 +3,6 @@
 The node proposes these alerts itself, because the failing component may be the leader's orchestrator.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 
 import trio

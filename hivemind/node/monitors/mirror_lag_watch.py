@@ -1,7 +1,5 @@
 """Alerts on replication lag: watches the mirrors (replicas on other nodes) of the volumes this node writes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 import trio

@@ -1,7 +1,5 @@
 """Alerts when the kernel's out-of-memory killer has killed a process on this node."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import closing
 

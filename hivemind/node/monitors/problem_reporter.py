@@ -3,8 +3,6 @@
 The problems are recorded through `runtime.supervision.problems`.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 

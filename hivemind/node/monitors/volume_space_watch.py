@@ -1,7 +1,5 @@
 """Keeps an alert raised for each volume that is full or nearly full on this node."""
 
-from __future__ import annotations
-
 import operator
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 

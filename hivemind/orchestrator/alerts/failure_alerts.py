@@ -4,8 +4,6 @@ An alert is resolved when its cause is gone. All failing replicas of an app shar
 and gives their reasons.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from itertools import islice
 

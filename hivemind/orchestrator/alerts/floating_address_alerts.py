@@ -4,8 +4,6 @@ The nodes elect the holder among themselves, with VRRP. The leader only turns th
 alerts if an address has no holder or several.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 
 import structlog

@@ -3,8 +3,6 @@
 An alert is resolved by the job's next success, or by its deletion.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from consensus.commands import RaiseAlert, ResolveAlert

@@ -4,8 +4,6 @@ While the alert is active, the cluster does not replace the database's container
 `consensus.queries.volumes.data_holds`).
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from typing import Any

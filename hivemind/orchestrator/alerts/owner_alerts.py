@@ -3,8 +3,6 @@
 Pipelines, backup schedules and similar objects act with their owner's permissions. Only the leader runs this check.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterable
 from typing import Any

@@ -5,8 +5,6 @@ accepted them. Such workloads keep running, because the application may have sto
 a person can change.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Raises an alert for each volume whose files another mount should show, but does not."""
 
-from __future__ import annotations
-
 import operator
 
 from consensus.commands import RaiseAlert, ResolveAlert

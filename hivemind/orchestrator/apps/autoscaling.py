@@ -9,8 +9,6 @@ highest recommendation within its scale-down window. A new leader has no recomme
 window before scaling an app down.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping
 

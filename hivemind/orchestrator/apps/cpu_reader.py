@@ -1,7 +1,5 @@
 """Polls the nodes for the CPU counters of autoscaled apps' replicas."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import trio

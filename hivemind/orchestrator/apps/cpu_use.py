@@ -1,7 +1,5 @@
 """Computes replicas' CPU usage in cores for the autoscaler, from readings of their CPU counters. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Set
 
 from msgspec import Struct

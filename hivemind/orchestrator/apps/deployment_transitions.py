@@ -4,8 +4,6 @@ Transitions are stored in the replicated state, and `replicas` and `rolling` adj
 leader continues where the previous one stopped.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from consensus.apply.rollout import is_in_monitoring_phase

@@ -5,8 +5,6 @@ revisions, and a blue-green deployment has a second, complete set beside the fir
 stored but computed from the existing tasks, with the same result on every leader.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec import Struct

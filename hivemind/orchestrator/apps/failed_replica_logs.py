@@ -3,8 +3,6 @@
 For a deployment, this must happen before the rollback removes the replicas.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import trio

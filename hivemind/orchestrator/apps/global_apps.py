@@ -5,8 +5,6 @@ is draining, has a NoExecute taint, no longer matches the node affinity, or is l
 for it. A replica that is initializing its data stays until it is ready.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable
 
 from consensus.commands import PlaceGlobalApp

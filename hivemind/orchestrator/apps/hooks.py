@@ -1,7 +1,5 @@
 """Plans deployment hooks: decides whether a deployment must start or await one, and prunes old hook runs."""
 
-from __future__ import annotations
-
 from consensus.commands import ForgetRuns
 from consensus.model.deployment import Deployment, DeploymentAction
 from consensus.model.job_run import JobRunStatus

@@ -3,8 +3,6 @@
 A new image behind a tag is either reported in an alert or rolled out.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable, Iterator
 from functools import partial

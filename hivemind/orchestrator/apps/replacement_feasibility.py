@@ -1,7 +1,5 @@
 """Checks whether a replica's replacement could be scheduled at all, before the replica is stopped for it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from msgspec.structs import replace

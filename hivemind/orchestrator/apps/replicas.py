@@ -3,8 +3,6 @@
 Each slot (replica number) has one replica, or two while one replaces the other.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from consensus.apply.replica_slots import rank_task_usefulness

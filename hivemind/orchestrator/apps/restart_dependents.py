@@ -3,8 +3,6 @@
 See `consensus/queries/apps/dependency_restarts.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from consensus.commands import RestartApp

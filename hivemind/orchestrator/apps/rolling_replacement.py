@@ -10,8 +10,6 @@ stops only once the replacement is ready to start, so nothing stops if the image
 rollback stops a serving replica while no node would accept its replacement.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import chain
 

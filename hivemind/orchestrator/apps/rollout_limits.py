@@ -1,7 +1,5 @@
 """Computes the surge and unavailability limits for replacing an app's replicas."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from consensus.model.app import App

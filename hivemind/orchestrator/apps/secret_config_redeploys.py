@@ -5,8 +5,6 @@ strategy. It first waits `SETTLE_S` for further changes, and for any other deplo
 containers change, the deployment replaces no replicas.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Startup order of apps: an app's first replicas are placed only once the apps that it depends on are up."""
 
-from __future__ import annotations
-
 from consensus.model.task_wait_reasons import AwaitsApps
 from consensus.queries.apps.dependencies import list_unmet_dependencies
 from consensus.store.state import State

@@ -4,8 +4,6 @@ A stopped app keeps its replicas until the stopped apps that depend on it have e
 meanwhile, so their names and addresses still accept new connections.
 """
 
-from __future__ import annotations
-
 import math
 
 from consensus.queries.apps.dependencies import is_app_stopped

@@ -1,7 +1,5 @@
 """Evacuates nodes that are reachable, but have been unable to start containers for `restart_grace_s`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from consensus.commands import EvacuateNode

@@ -1,7 +1,5 @@
 """Raises the cluster's feature level, enabling new features, once all nodes' versions support it."""
 
-from __future__ import annotations
-
 from consensus.commands import RaiseFeatureLevel
 from consensus.store.state import State
 

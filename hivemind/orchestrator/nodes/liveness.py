@@ -4,8 +4,6 @@ A node is marked lost only if both gossip and the leader's direct pings over the
 packet, or a firewall that closes the gossip port, must not move healthy containers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from consensus.commands import SetNodeStatus

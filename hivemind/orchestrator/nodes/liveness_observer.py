@@ -4,8 +4,6 @@ Durations start when this leader first observes a node, and use its monotonic cl
 different leaders differ.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from msgspec import Struct

@@ -5,8 +5,6 @@ cause is more likely a network switch than the nodes. They will probably come ba
 nodes lack the capacity for all of them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from consensus.commands import RaiseAlert, ResolveAlert

@@ -1,7 +1,5 @@
 """Reschedules tasks that are stuck because their node cannot provide the network isolation that they need."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from consensus.commands import RemoveTasks

@@ -3,8 +3,6 @@
 Ready nodes that are alive in gossip are not pinged, so they cost nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

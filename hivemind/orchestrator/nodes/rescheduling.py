@@ -6,8 +6,6 @@ replacement is removed instead. A replica that can run nowhere else is therefore
 finds no node.
 """
 
-from __future__ import annotations
-
 import enum
 from collections import defaultdict
 from collections.abc import Iterator, Sequence

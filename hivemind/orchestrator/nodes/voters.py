@@ -6,8 +6,6 @@ more failures. The exception is improving the spread over zones: there the new v
 removed.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 

@@ -1,7 +1,5 @@
 """Dry runs of deploys: applies a command to a scratch copy of the state, and simulates the placement."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 from msgspec.structs import replace
 

@@ -3,8 +3,6 @@
 The state machine decides whether the migration runs, but it cannot decrypt a database URL that is a secret.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus.commands import PlaceTasks

@@ -10,8 +10,6 @@ The reasons, in the order in which they are checked:
 5. No node fits yet: lower-priority tasks are being preempted to free capacity (`scheduler.preempt`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import groupby
 from typing import Any

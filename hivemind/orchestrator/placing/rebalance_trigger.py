@@ -1,7 +1,5 @@
 """Decides when to search for replicas to rebalance: after changes, but at most once per `MIN_SEARCH_INTERVAL_S`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from consensus.model.scheduler_settings import SchedulerSettings

@@ -5,8 +5,6 @@ new one is serving (`rolling`), so an app never has fewer serving replicas than 
 begin to serve within MOVE_TIMEOUT_S, the move is cancelled.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from consensus.commands import CancelMove, MoveTask

@@ -3,8 +3,6 @@
 This module also fails the verifications whose node is lost.
 """
 
-from __future__ import annotations
-
 import math
 from functools import lru_cache
 

@@ -5,8 +5,6 @@ schedule is backing up the same volume, while the volume's node is unreachable, 
 progress.
 """
 
-from __future__ import annotations
-
 from consensus.apply.volume_backup import explain_backup_blocker
 from consensus.commands import BeginBackup, EndBackup
 from consensus.model.backup import BackupRun, BackupSchedule

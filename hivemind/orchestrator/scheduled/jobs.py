@@ -5,8 +5,6 @@ is started. Applying a command twice for the same scheduled time starts only one
 it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from consensus.commands import ForgetRuns, RaiseAlert, ReleaseJob, ResolveAlert, ScheduleRun

@@ -3,8 +3,6 @@
 If several scheduled times passed while there was no leader, only one run starts.
 """
 
-from __future__ import annotations
-
 from consensus.commands import SchedulePipeline
 from consensus.model.cron_schedule import last_due_s, next_due_s
 from consensus.model.pipeline import Pipeline

@@ -4,8 +4,6 @@ A pipeline has one run at a time, so that its deployments happen in order. If a 
 restarts the run with the same commit.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 

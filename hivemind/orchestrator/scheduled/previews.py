@@ -1,7 +1,5 @@
 """Advances pull request previews: starts waiting ones, ends expired ones, and empties their namespaces."""
 
-from __future__ import annotations
-
 from consensus.clock_steps import NO_STEPS, ClockJumps
 from consensus.commands import AdvancePreview
 from consensus.queries.stacks.previews import NEVER, find_next_check_s, find_next_preview_step

@@ -1,7 +1,5 @@
 """Starts the task attempts of job and hook runs, until each run has completed or timed out."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from consensus.commands import AttemptRun, EndRun, RemoveTasks

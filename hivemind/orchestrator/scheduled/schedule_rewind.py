@@ -3,8 +3,6 @@
 Such a schedule considers future times already handled, and would not run until then.
 """
 
-from __future__ import annotations
-
 import operator
 from itertools import chain
 

@@ -10,8 +10,6 @@ measured load (reported by gossip) is high, and a replica that was just placed s
 strategy other than WorstFit, uneven load is intended, and only the spread of apps is improved.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 

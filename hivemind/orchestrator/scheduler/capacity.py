@@ -4,8 +4,6 @@ The reserved amount is the sum of the resource requests of the node's tasks. Its
 overcommit ratio.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from copy import copy
 

@@ -3,8 +3,6 @@
 The snapshot is built from a `State`. It holds only the data that placement needs, so that tests can build one by hand.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping, Sequence, Set
 from itertools import chain

@@ -3,8 +3,6 @@
 `explain_no_node_fits` combines the reasons into the status message of a pending task, "no node fits: …".
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Protocol
 

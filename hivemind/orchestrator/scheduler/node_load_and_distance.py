@@ -3,8 +3,6 @@
 They are spread by gossip and are not part of the replicated state.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Protocol
 

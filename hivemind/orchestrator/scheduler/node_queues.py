@@ -7,8 +7,6 @@ queue reads from `NodeAssignmentLog` which nodes received tasks since it last ch
 nodes.
 """
 
-from __future__ import annotations
-
 import heapq
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Container, Iterable, Mapping

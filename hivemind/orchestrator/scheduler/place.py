@@ -6,8 +6,6 @@ fits. A task's `preferred_node` overrides this ranking if that node passes the f
 nodes that have the files of its host paths (`near_files`).
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from itertools import chain

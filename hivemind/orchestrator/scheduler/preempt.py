@@ -6,8 +6,6 @@ capacity that they free is reserved for the preempting task, so that no other ta
 initializing their data are never preempted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from msgspec import Struct

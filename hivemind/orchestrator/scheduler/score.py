@@ -14,8 +14,6 @@ requested some time after their start. The other strategies already account for 
 so with them busy is only the measured share.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Mapping, Sequence
 

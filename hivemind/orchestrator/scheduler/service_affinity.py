@@ -4,8 +4,6 @@
 a node. Keys are labels of apps; `app` matches an app's name and `service` its service.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 

@@ -3,8 +3,6 @@
 Tasks with equal demands are placed in the same way, whichever app they belong to.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from itertools import chain
 

@@ -1,7 +1,5 @@
 """Detects unschedulable tasks: tasks that no node could run even if it were empty, so waiting won't help."""
 
-from __future__ import annotations
-
 from consensus.model.app import App
 from consensus.model.node import NodeStatus
 from consensus.model.scheduler_settings import SchedulerSettings

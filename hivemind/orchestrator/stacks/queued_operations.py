@@ -1,7 +1,5 @@
 """Resumes queued operations once their conflicts have ended, and alerts about those that wait too long."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Predicts whether and where a stack restored from a backup could start, before the running stack is stopped."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from msgspec import Struct

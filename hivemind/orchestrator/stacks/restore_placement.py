@@ -1,7 +1,5 @@
 """Chooses the nodes for a stack restore's volumes: where their data is now, or else where their apps would run."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from msgspec import Struct

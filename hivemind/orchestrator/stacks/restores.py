@@ -1,7 +1,5 @@
 """Decides the next step of restoring a stack from a backup. `hivemind.stack_drivers.restores` executes it."""
 
-from __future__ import annotations
-
 import enum
 import math
 

@@ -4,8 +4,6 @@
 checks.
 """
 
-from __future__ import annotations
-
 import enum
 import math
 from collections import defaultdict

@@ -3,8 +3,6 @@
 A copy expires when its retention time is over, or when its space is needed.
 """
 
-from __future__ import annotations
-
 import math
 
 from consensus.clock_steps import NO_STEPS, ClockJumps

@@ -3,8 +3,6 @@
 This applies only to volumes in the storage pool whose number of copies was chosen by Hivemind, not by a user.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 

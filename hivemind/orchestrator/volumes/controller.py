@@ -4,8 +4,6 @@ It reconciles volume groups with their replication policies, fails over lost wri
 writer (the node with the live data) to keep serving.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterator
 from functools import partial

@@ -4,8 +4,6 @@ With durable responses, an app's response is held back until a mirror (a volume 
 the app's writes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from consensus.model.alert import Severity

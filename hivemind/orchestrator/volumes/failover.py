@@ -6,8 +6,6 @@ is promoted only if it is undamaged, has all confirmed writes, and lags by no mo
 have the images of at least one task. The old writer's lease must have expired first.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping
 

@@ -5,8 +5,6 @@ Invariant: a mirror is removed only when the remaining mirrors are fully synced 
 the writer is lost.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Sequence

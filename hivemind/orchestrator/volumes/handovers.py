@@ -5,8 +5,6 @@ lacks capacity after a failover, or to move volumes into the node's storage pool
 cancelled.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from itertools import chain, islice

@@ -1,7 +1,5 @@
 """Node eligibility for replicated volumes: which nodes may store a volume group, and which can run its apps."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 from typing import cast
 

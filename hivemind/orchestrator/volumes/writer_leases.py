@@ -8,8 +8,6 @@ after it has received the request. A lease from an earlier term therefore expire
 start of this term.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 

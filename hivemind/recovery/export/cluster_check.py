@@ -4,8 +4,6 @@ A cluster's newest inventory decides for its part of a repository. Damage to new
 copy of a live repository has only some of them. Without an inventory, completeness is inferred from what is present.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Mapping, Sequence
 

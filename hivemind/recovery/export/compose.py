@@ -4,8 +4,6 @@ The translation starts from the specs rather than the original compose file. The
 passwords and image digests, and they also exist for Helm releases and standalone apps.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Mapping
 from itertools import count

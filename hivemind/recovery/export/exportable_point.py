@@ -1,7 +1,5 @@
 """The interface that every kind of recovery point implements for ``hivemind backup export``."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Export the container images and project folders that are stored with a recovery point."""
 
-from __future__ import annotations
-
 import platform
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, aclosing

@@ -1,7 +1,5 @@
 """Create the files and directories of a backup export atomically, without ever overwriting existing ones."""
 
-from __future__ import annotations
-
 import os
 import sys
 import tempfile

@@ -1,7 +1,5 @@
 """List the recovery points in a backup location, and choose the one to export."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import partial

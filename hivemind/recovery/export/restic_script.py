@@ -1,7 +1,5 @@
 """Generate the shell script that finishes restoring a compose project with restic alone, without Hivemind."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from shlex import join
 

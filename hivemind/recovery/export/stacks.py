@@ -1,7 +1,5 @@
 """Export a stack's recovery point as a Docker Compose project, with its volumes, dumps and images."""
 
-from __future__ import annotations
-
 import os
 import platform
 import re

@@ -1,7 +1,5 @@
 """Unlock the encrypted objects in a backup location with a passphrase, and translate read errors."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 

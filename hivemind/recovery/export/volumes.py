@@ -1,7 +1,5 @@
 """Export volume archives, incremental backups and database dumps as recovery points."""
 
-from __future__ import annotations
-
 import posixpath
 import stat
 import tarfile

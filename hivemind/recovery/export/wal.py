@@ -3,8 +3,6 @@
 The export has the volume's files under `volume`, and the files for PostgreSQL's `restore_command` under `wal`.
 """
 
-from __future__ import annotations
-
 import io
 import os
 import tempfile

@@ -3,8 +3,6 @@
 The scan blocks, so call it in a worker thread.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import re

@@ -3,8 +3,6 @@
 Each backup runs in one trio task, which holds its snapshots until the cluster ends the backup.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack

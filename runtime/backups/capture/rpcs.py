@@ -6,8 +6,6 @@ by DUMP; or by READ_LIVE. A later step replaces the result of an earlier one.
 All steps can raise VolumeError. Volumes are identified by their keys, and host paths by their paths.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from consensus.model.backup import Dump

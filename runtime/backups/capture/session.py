@@ -5,8 +5,6 @@ their changes are then read again while they are frozen. A volume that does not 
 large it is.
 """
 
-from __future__ import annotations
-
 import secrets
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence

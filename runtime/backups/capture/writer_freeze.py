@@ -1,7 +1,5 @@
 """Freezes the containers that write to some volumes during a backup, and verifies that they stayed frozen."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Sequence
 from contextlib import AsyncExitStack

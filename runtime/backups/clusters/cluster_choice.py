@@ -6,8 +6,6 @@ of the clusters that no restore has replaced (`incarnations.list_current_cluster
 command's output mentions the other clusters.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 

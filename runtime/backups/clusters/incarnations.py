@@ -3,8 +3,6 @@
 Each disaster recovery creates a new cluster, called an incarnation, in the same repository.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Container, Iterable, Sequence
 

@@ -8,8 +8,6 @@ A bucket that refuses deletions may also refuse overwrites. There, each list is 
 highest number is current.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Collection, Iterable, Sequence

@@ -1,7 +1,5 @@
 """Infers the order in which cluster states were saved to a backup repository, if that order was not recorded."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import pairwise
 

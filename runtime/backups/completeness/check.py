@@ -1,7 +1,5 @@
 """Finds what a backup repository lacks of its clusters' newest inventories. All functions raise StoreError."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Literal
 

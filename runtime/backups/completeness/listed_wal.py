@@ -5,8 +5,6 @@ node deletes expired WAL without writing an inventory. WAL is therefore required
 is still in use.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence
 

@@ -4,8 +4,6 @@ Both can produce the same error: EIO comes from a bad sector and from a lost NFS
 object's ACL and from revoked credentials. An object counts as damaged only if it fails while the key file is readable.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 

@@ -3,8 +3,6 @@
 Each object's key is derived from its path, so one object cannot be substituted for another.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator, Sequence

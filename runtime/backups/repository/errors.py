@@ -1,7 +1,5 @@
 """Exceptions for the backup repository. A target that is unreachable or full raises the base class, StoreError."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from runtime.stores.store import StoreError

@@ -13,8 +13,6 @@ Parts are content-addressed, so an interrupted upload resumes. Only pruning dele
 the folder `layers`.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Iterable

@@ -1,7 +1,5 @@
 """Checks a stack's backups for damaged recovery points and orphaned data, without downloading intact file data."""
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Sequence

@@ -3,8 +3,6 @@
 That check walks the directory trees of all recovery points, so a large stack gets it only once a day.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The result of the integrity check of a stack's objects in the backup repository, which follows each backup."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 

@@ -9,8 +9,6 @@ that its writer has seen, and readers merge all that no other has seen. A prune 
 deletes it. The release is stored, because a concurrent writer may still list the object.
 """
 
-from __future__ import annotations
-
 import re
 import secrets
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence

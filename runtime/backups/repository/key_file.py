@@ -1,7 +1,5 @@
 """The key file that identifies a backup repository. It holds a random key, encrypted with the passphrase."""
 
-from __future__ import annotations
-
 import hashlib
 import secrets
 import unicodedata

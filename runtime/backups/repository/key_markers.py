@@ -5,8 +5,6 @@ another, a repair or a prune would therefore destroy the other's data. Such a co
 one was used only by versions up to 0.8.0; see `reuse_check`.
 """
 
-from __future__ import annotations
-
 import re
 
 from runtime.backups.repository.encrypted_store import validate_object_name

@@ -5,8 +5,6 @@ Instead, a backup uploads the blocks of mostly obsolete or small sources again, 
 the number of objects that a restore reads concurrently.
 """
 
-from __future__ import annotations
-
 import secrets
 import shutil
 import time

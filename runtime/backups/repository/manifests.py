@@ -1,7 +1,5 @@
 """Lists, reads and writes the manifests of recovery points (stack backups) in one cluster's repository folder."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress

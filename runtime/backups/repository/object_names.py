@@ -3,8 +3,6 @@
 They are shared by the daemon and the offline export.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from datetime import UTC, datetime

@@ -6,8 +6,6 @@ Each change adds a marker with the next number, and the highest number wins. Bot
 credentials that can neither delete nor overwrite.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Iterable

@@ -3,8 +3,6 @@
 Data is deleted only if a tombstone, a marker for an expired or failed backup, releases it. See `stack_objects`.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager

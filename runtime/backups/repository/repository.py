@@ -5,8 +5,6 @@ after the objects that it refers to, and deleted before them. Every listed recov
 matter where a backup or prune is interrupted.
 """
 
-from __future__ import annotations
-
 import io
 import math
 import secrets

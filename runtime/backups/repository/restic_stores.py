@@ -4,8 +4,6 @@ There is one restic repository for each stack and cluster incarnation. The key f
 the backup passphrase.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path

@@ -4,8 +4,6 @@ Image layers and WAL have the same names under every key, so a name does not sho
 folder may hold a copy of another repository, and versions up to 0.8.0 wrote no `key_markers` that would reveal it.
 """
 
-from __future__ import annotations
-
 from runtime.backups.repository.encrypted_store import EncryptedStore
 from runtime.backups.repository.errors import ObjectCorrupt, ObjectLost
 from runtime.backups.repository.manifests import Manifests

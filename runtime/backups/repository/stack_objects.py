@@ -12,8 +12,6 @@ A manifest or a pin overrides a tombstone. Data with neither a manifest nor a to
 only at a user's request.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections import defaultdict

@@ -3,8 +3,6 @@
 This module also works without a daemon.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Verifies a restored database by dumping it, which reads every row."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from runtime.peers.rpc import Service

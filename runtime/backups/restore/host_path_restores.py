@@ -1,7 +1,5 @@
 """Restores the host paths on this node from a backup. Each step can be repeated after a daemon restart."""
 
-from __future__ import annotations
-
 import os
 from collections import defaultdict
 from collections.abc import AsyncIterator

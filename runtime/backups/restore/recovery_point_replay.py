@@ -3,8 +3,6 @@
 This brings the database up to its last archived commit. The functions raise StoreError and VolumeError.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 

@@ -3,8 +3,6 @@
 Failed steps are retried, and interrupted downloads resume.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Hashable
 from contextlib import nullcontext
 from functools import partial

@@ -1,7 +1,5 @@
 """Reads a recovered volume from the sources other than recovery points: volume backups and WAL archives."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import aclosing
 from typing import IO, cast

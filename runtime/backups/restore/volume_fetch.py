@@ -3,8 +3,6 @@
 A database dump is loaded later, after the new copy has been swapped in for the old one.
 """
 
-from __future__ import annotations
-
 from contextlib import aclosing
 from dataclasses import dataclass, field
 from itertools import dropwhile

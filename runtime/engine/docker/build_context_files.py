@@ -3,8 +3,6 @@
 The archive is never unpacked, so no symbolic link can lead out of it.
 """
 
-from __future__ import annotations
-
 import os
 import posixpath
 import tarfile

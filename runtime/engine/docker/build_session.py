@@ -12,8 +12,6 @@ and the secrets stored as files on the node.
 Source: BuildKit, session/manager.go, session/grpc.go, and session/auth, filesync, secrets and sshforward.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING

@@ -8,8 +8,6 @@ Sources: Docker, cmd/dockerd/daemon_unix.go (newCgroupParent); BuildKit, executo
 cgroup-v2 and cgroup-v1.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Iterator

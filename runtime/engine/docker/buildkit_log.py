@@ -3,8 +3,6 @@
 Source: BuildKit, api/services/control/control.proto, message StatusResponse. Docker sends these messages in base64.
 """
 
-from __future__ import annotations
-
 import base64
 import re
 from collections import deque

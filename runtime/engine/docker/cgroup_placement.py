@@ -1,7 +1,5 @@
 """Put Docker containers under a shared parent cgroup, whose limits reserve memory and pids for the node."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """List the files in which a container differs from its image (`docker diff`), with bounded memory."""
 
-from __future__ import annotations
-
 import msgspec
 
 from runtime.engine.docker_api.containers import DockerContainer

@@ -1,7 +1,5 @@
 """The implementation of the `Engine` interface for Docker and Podman, using Docker's HTTP API."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager

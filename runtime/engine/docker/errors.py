@@ -1,7 +1,5 @@
 """Translate Docker client errors into those of `runtime.engine.errors`, by HTTP status and message."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """The input and output streams and the exit code of a `docker exec` command."""
 
-from __future__ import annotations
-
 import anyio
 
 from runtime.container_access import LogStreamName

@@ -4,8 +4,6 @@ A second command finds the processes of the first by an environment variable tha
 works even if the engine is on another machine. The container needs `/bin/sh`, `cat`, `tr` and `sleep`.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 import anyio

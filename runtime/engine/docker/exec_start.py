@@ -6,8 +6,6 @@ miss a freeze that begins in between, so the refused start is retried instead. A
 be retried. The engine itself refuses commands in a container under `docker pause`, so they do not wait.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager

@@ -5,8 +5,6 @@ BuildKit keeps one copy of the context, and requests only the files that have ch
 Source: tonistiigi/fsutil, receive.go and types/*.proto; Go, io/fs.FileMode.
 """
 
-from __future__ import annotations
-
 import stat
 import tarfile
 from collections.abc import Iterator

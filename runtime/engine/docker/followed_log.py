@@ -9,8 +9,6 @@ This module drops repeated lines, and rereads the log across any suspicious paus
 Source: moby, daemon/logger/loggerutils/follow.go.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from array import array

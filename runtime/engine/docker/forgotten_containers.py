@@ -5,8 +5,6 @@ know them, so their replacements would be second writers. Only the kernel still 
 that is named after its id, and its processes have the directory mounted.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Awaitable, Callable, Collection, Iterator

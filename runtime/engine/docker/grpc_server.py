@@ -3,8 +3,6 @@
 Source: gRPC, "gRPC over HTTP2".
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress

@@ -3,8 +3,6 @@
 Source: Engine API, ImageInspect, ImageCreate, DistributionInspect.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from typing import Any

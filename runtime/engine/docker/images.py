@@ -1,7 +1,5 @@
 """Pull, list and remove images, and look them up in their registries, through Docker's API."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager

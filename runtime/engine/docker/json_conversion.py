@@ -3,8 +3,6 @@
 Source: Engine API, ContainerCreate, ContainerInspect, ContainerStats, SystemEvents.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from datetime import datetime

@@ -5,8 +5,6 @@ Each line is an object with a log line, or a chunk of a long line:
 daemon/logger/jsonfilelog/jsonlog.
 """
 
-from __future__ import annotations
-
 import gzip
 from collections.abc import Iterator, Sequence
 from itertools import islice

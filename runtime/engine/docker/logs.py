@@ -4,8 +4,6 @@ The engine splits a line longer than 16 KiB into chunks. Each chunk begins with 
 chunk ends with a newline. Source: moby, daemon/logger/copier.go and daemon/logger/jsonfilelog.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Sequence
 
 from runtime.container_access import LogLine, LogLines, LogStreamName

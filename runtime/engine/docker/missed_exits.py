@@ -7,8 +7,6 @@ A pid that is missing from /proc is only a suspicion, because the engine may be 
 asked for the container's processes, which changes nothing. A container is signalled only if it has none.
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """Create, inspect and remove the Docker bridge networks that Hivemind's overlay network uses."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

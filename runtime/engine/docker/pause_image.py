@@ -8,8 +8,6 @@ Sources: the ELF specification (gABI 4.1); the Linux system call tables; the Doc
 `docker load` and Podman read.
 """
 
-from __future__ import annotations
-
 import hashlib
 import io
 import struct

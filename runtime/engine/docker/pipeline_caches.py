@@ -1,7 +1,5 @@
 """Docker volumes that persist as caches between runs of CI pipelines."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import Any
 

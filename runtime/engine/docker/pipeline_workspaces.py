@@ -1,7 +1,5 @@
 """Run CI pipeline commands in containers that share a workspace directory, stored in a dedicated volume."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager

@@ -3,8 +3,6 @@
 Source: Protocol Buffers, "Encoding".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 _VARINT, _FIXED64, _BYTES, _FIXED32 = 0, 1, 2, 5

@@ -1,7 +1,5 @@
 """Tag the images of a Docker engine, and push them to a registry."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from runtime.engine.docker.errors import translate_docker_errors

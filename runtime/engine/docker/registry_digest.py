@@ -4,8 +4,6 @@ Docker Hub counts each GET of a manifest as a pull, and allows an address withou
 does not count HEAD requests. The engine's own look-up (GET /distribution/{name}/json) sends a GET.
 """
 
-from __future__ import annotations
-
 import anyio
 
 from consensus.model.image import get_digest_from_reference, repository

@@ -8,8 +8,6 @@ Sources: Docker, daemon/command/httphandler.go; BuildKit, control/control.go and
 HTTP2".
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from contextlib import AsyncExitStack
 from urllib.parse import unquote

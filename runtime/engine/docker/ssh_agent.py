@@ -3,8 +3,6 @@
 Sources: draft-ietf-sshm-ssh-agent; RFC 4251 (encoding), RFC 5656 (ECDSA), RFC 8332 (RSA with SHA-2), RFC 8709.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Iterator, Sequence
 

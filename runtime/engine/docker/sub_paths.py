@@ -7,8 +7,6 @@ a link between the check and the start, so users whose permissions are limited t
 mounts on older engines.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

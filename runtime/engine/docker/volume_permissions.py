@@ -5,8 +5,6 @@ container that mounts the volume and is never started. The archive contains only
 volume are not affected.
 """
 
-from __future__ import annotations
-
 import io
 import os
 import tarfile

@@ -3,8 +3,6 @@
 h11 takes 15 µs for each chunk, and a container's log has one chunk per line.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator
 

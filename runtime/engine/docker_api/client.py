@@ -1,7 +1,5 @@
 """`Docker`, the entry point of the client for Docker's HTTP API."""
 
-from __future__ import annotations
-
 import os
 import ssl
 from types import TracebackType

@@ -1,7 +1,5 @@
 """Send HTTP requests to the Docker engine, handling addresses, timeouts, API versions and errors."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Mapping
 from functools import partial

@@ -4,8 +4,6 @@ Starting a container takes several requests. A general HTTP library would use ov
 every followed log, because it scans all its connections on each request.
 """
 
-from __future__ import annotations
-
 import time
 from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping

@@ -1,7 +1,5 @@
 """The container endpoints of Docker's API, available as `docker.containers`."""
 
-from __future__ import annotations
-
 import builtins
 from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import Any

@@ -5,8 +5,6 @@ DockerError                 the engine responded with an error status
 └── DockerConnectionError   there was no response, or the connection broke (status 900, as in aiodocker)
 """
 
-from __future__ import annotations
-
 
 class DockerError(Exception):
     """An error response, with its HTTP `status` and the engine's `message`."""

@@ -1,7 +1,5 @@
 """The event stream of Docker's API, available as `docker.events`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The exec endpoints of Docker's API (`container.exec()`), and the bidirectional streams of exec and attach."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from types import TracebackType
 from typing import Any, Self

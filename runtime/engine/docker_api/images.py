@@ -1,7 +1,5 @@
 """The image and build endpoints of Docker's API, available as `docker.images`."""
 
-from __future__ import annotations
-
 import base64
 import builtins
 from collections.abc import AsyncIterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Detect whether Docker or Podman is installed on this machine, and find its socket."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from typing import Literal

@@ -4,8 +4,6 @@ Each frame is a header of 8 bytes (stream number, three zero bytes, payload leng
 and its payload. Source: Engine API, "Attach to a container", stream format.
 """
 
-from __future__ import annotations
-
 import struct
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """A raw byte stream to the Docker engine, over a Unix socket, TCP or TLS."""
 
-from __future__ import annotations
-
 import select
 import ssl
 from functools import cached_property

@@ -1,7 +1,5 @@
 """The network endpoints of Docker's API, available as `docker.networks`."""
 
-from __future__ import annotations
-
 import builtins
 from typing import Any
 from urllib.parse import quote

@@ -4,8 +4,6 @@ Podman responds to most rejected requests with 500, and gives the reason in the 
 in its `libpod/define/errors.go` and in containers/storage.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 _STATUS_OF_CAUSE: Mapping[str, int] = {

@@ -7,8 +7,6 @@ Source: Engine API, ContainerInspect, ContainerList, ContainerStats, ImageInspec
 SystemEvents, VolumeInspect. The fields keep the API's names.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Any, TypeVar
 

@@ -1,7 +1,5 @@
 """Iterate over streaming responses of Docker's API as raw bytes, JSON documents or stdout/stderr frames."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable
 from types import TracebackType

@@ -1,7 +1,5 @@
 """Parse the Docker engine's timestamps, which are in RFC 3339 format with nanoseconds."""
 
-from __future__ import annotations
-
 import calendar
 import re
 

@@ -1,7 +1,5 @@
 """The volume endpoints of Docker's API, available as `docker.volumes`."""
 
-from __future__ import annotations
-
 from typing import Any
 from urllib.parse import quote
 

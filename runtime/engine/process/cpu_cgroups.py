@@ -3,8 +3,6 @@
 Source: Linux admin guide, cgroup-v2 ("cpu.max") and scheduler/sched-bwc (v1, "cpu.cfs_quota_us").
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The implementation of the `Engine` interface that runs tasks as plain processes on this machine."""
 
-from __future__ import annotations
-
 import os
 import platform
 import signal as signals

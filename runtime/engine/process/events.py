@@ -1,7 +1,5 @@
 """The process engine's event stream: its own actions on tasks, and task exits reported by the kernel."""
 
-from __future__ import annotations
-
 import os
 import select
 from collections import deque

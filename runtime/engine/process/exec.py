@@ -1,7 +1,5 @@
 """The process engine's `exec`: run a command with a running task's working directory, environment and user."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

@@ -4,8 +4,6 @@ A task sees the host's file system, but its own files and mounted volumes are un
 path ``/data`` maps to ``data`` in that directory.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -4,8 +4,6 @@ The log consists of numbered files with records `<unix seconds> <o|e> <text>`. T
 that supervises the task.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path

@@ -3,8 +3,6 @@
 The psutil calls run in worker threads.
 """
 
-from __future__ import annotations
-
 import time
 
 import anyio

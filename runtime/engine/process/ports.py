@@ -1,7 +1,5 @@
 """Find free host ports for the process engine's tasks, which all listen on the node's own IP address."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import chain, repeat

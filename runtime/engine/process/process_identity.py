@@ -1,7 +1,5 @@
 """Identify processes that are not children of the daemon, despite pid reuse, and wait for them to exit."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

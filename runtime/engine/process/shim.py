@@ -15,8 +15,6 @@ The launching process exits once the task runs (status 0) or cannot be started (
 log record is `<unix seconds> <o|e> <text>\\n`.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import json

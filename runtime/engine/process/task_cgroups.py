@@ -1,7 +1,5 @@
 """Put the process engine's tasks under a shared parent cgroup that reserves memory and pids for the node."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import PurePath
 

@@ -3,8 +3,6 @@
 The only I/O is reading the system's user database.
 """
 
-from __future__ import annotations
-
 import grp
 import pwd
 import re

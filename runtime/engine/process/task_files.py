@@ -4,8 +4,6 @@ The engine writes spec.json and run.json. The shim, the process that supervises 
 exit.json.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import uuid

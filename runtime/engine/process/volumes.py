@@ -5,8 +5,6 @@ task's root (`root/data` for `/data`), and the volume's path is in HIVEMIND_VOLU
 and a `tmpfs` is a directory that is emptied before each run. All methods block, but only `purge` can take long.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import secrets

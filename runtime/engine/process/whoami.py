@@ -5,8 +5,6 @@ the environment variable GREETING if that is set. It listens at HIVEMIND_ADDRESS
 library.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

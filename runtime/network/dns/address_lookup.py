@@ -1,7 +1,5 @@
 """Look up which container or node an IP address of the overlay network belongs to. Does no I/O."""
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterator
 from functools import lru_cache

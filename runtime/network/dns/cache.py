@@ -1,7 +1,5 @@
 """Caches of encoded DNS answers, keyed by the bytes of their question. A full cache drops its oldest entry."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec import Struct

@@ -5,8 +5,6 @@ container's other processes when the daemon exits. The engine does, and it finds
 moving a process to other cgroups saves it.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 _INIT = Path("/proc/1")

@@ -1,7 +1,5 @@
 """Send and receive DNS messages on a TCP stream, each prefixed with a two-byte length (RFC 1035 §4.2.2)."""
 
-from __future__ import annotations
-
 import trio
 
 

@@ -5,8 +5,6 @@ leader has replaced them. The exception is a node that announced a restart of it
 running.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Iterable, Iterator, Mapping, Set

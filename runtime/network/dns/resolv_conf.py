@@ -1,7 +1,5 @@
 """Read and parse the machine's resolv.conf(5). Only `read_resolv_conf` does I/O."""
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Callable
 from pathlib import Path

@@ -5,8 +5,6 @@ An answer takes about 0.3 ms, most of it in dnspython.
 Follows RFC 1035 (messages), 2308 (negative answers), 2782 (SRV), 6891 (EDNS), 8020 (NXDOMAIN and empty answers).
 """
 
-from __future__ import annotations
-
 from collections.abc import Set
 from itertools import groupby, islice
 from typing import Any

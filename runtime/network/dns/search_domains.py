@@ -5,8 +5,6 @@ name `web`, or would never search (musl with `ndots:0`, which Docker sets). So t
 resolver searches the domains when it is not a cluster name.
 """
 
-from __future__ import annotations
-
 import dns.exception
 import dns.flags
 import dns.message

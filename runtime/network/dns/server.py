@@ -7,8 +7,6 @@ The daemon and its standby (a process that answers while the daemon is down) bot
 and each takes over from the other. A query that has been read must not be lost in the handover: see `Resolver.serve`.
 """
 
-from __future__ import annotations
-
 import errno
 import ipaddress
 import math

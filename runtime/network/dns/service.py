@@ -3,8 +3,6 @@
 This also manages the DNS standby, a separate process that answers queries while the daemon is down.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial

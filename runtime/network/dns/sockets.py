@@ -3,8 +3,6 @@
 The daemon shares both with the DNS standby, the process that answers while the daemon is down.
 """
 
-from __future__ import annotations
-
 import mmap
 import os
 import socket

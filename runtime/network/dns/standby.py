@@ -7,8 +7,6 @@ daemon takes the sockets back and replaces the standby; see `standby_keeper`.
 Every module that it imports costs memory on every node, so it uses neither the state machine nor structlog.
 """
 
-from __future__ import annotations
-
 import encodings.idna  # noqa: F401 - see `_preload_lazy_imports`
 import gc
 import os

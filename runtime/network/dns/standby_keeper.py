@@ -5,8 +5,6 @@ daemon starts its own standby, so that an upgrade replaces it. The previous stan
 the complete state.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

@@ -4,8 +4,6 @@ A daemon is connected to the standby that it started, and briefly also to the pr
 another version. So the socket's path, the `Greeting` and the commands `PAUSE` and `END` must never change.
 """
 
-from __future__ import annotations
-
 import socket
 import struct
 

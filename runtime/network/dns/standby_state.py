@@ -5,8 +5,6 @@ daemon, so both give the same answers. It keeps the rows encoded, which takes a 
 answer.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Set
 from itertools import islice
 from typing import Any

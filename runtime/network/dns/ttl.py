@@ -3,8 +3,6 @@
 Message format: RFC 1035 §4.1. An OPT record is skipped: its TTL field holds flags (RFC 6891 §6.1.3).
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable
 

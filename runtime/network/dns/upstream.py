@@ -1,7 +1,5 @@
 """Forward DNS queries to the host's own resolvers, with the same order and search domains as its C library."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable, Sequence
 

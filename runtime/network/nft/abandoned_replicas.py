@@ -5,8 +5,6 @@ requests to such a replica when the nftables rules are recomputed. If its rules 
 lose access to its networks, and thus to its database, while it still gets requests.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Set
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Configure the containers' bridge so that nftables rules work: its sysfs netfilter switches and hairpin mode."""
 
-from __future__ import annotations
-
 import errno
 import os
 import socket

@@ -5,8 +5,6 @@ switches exist and accept a 1 even without the module, so only a packet test is 
 in a thread.
 """
 
-from __future__ import annotations
-
 import fcntl
 import json
 import os

@@ -6,8 +6,6 @@ turns that ACK into a valid reset. This also reaches a client that is idle and o
 segment a *tickle*.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import secrets
 import socket

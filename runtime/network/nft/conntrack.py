@@ -10,8 +10,6 @@ read a connection's mark, and to list the TCP connections that pass through this
 Message layouts: linux/netfilter/nfnetlink_conntrack.h; for the filter's flags, net/netfilter/nf_internals.h.
 """
 
-from __future__ import annotations
-
 import errno
 import ipaddress
 import os

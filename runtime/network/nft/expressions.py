@@ -1,7 +1,5 @@
 """Builders and constants for the libnftables-json(5) expressions that nftables rules are made of."""
 
-from __future__ import annotations
-
 import ipaddress
 from typing import Any
 

@@ -6,8 +6,6 @@ also contain text that API validation now rejects. The functions for values rais
 object.
 """
 
-from __future__ import annotations
-
 import hashlib
 import ipaddress
 from urllib.parse import quote

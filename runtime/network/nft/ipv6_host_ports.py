@@ -4,8 +4,6 @@ The daemon's userspace proxy serves all other IPv6 clients of published ports, a
 containers and link-local clients, whose replies would not pass through these rules. This module does no I/O.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Mapping, Sequence, Set
 

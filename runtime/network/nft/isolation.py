@@ -13,8 +13,6 @@ server's address yet.
 This module does no I/O.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from functools import lru_cache, partial
 

@@ -9,8 +9,6 @@ the group's size costs nothing. A virtual address may have an additional chain f
 which rewrites only the address.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Collection, Sequence
 

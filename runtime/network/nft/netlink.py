@@ -3,8 +3,6 @@
 All functions block briefly, so run them in a thread. All raise NftError.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 from collections import Counter

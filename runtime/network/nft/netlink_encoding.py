@@ -7,8 +7,6 @@ others are left to nft.
 Source: linux/netfilter/nf_tables.h and nfnetlink.h.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import struct
 from collections.abc import Iterable, Iterator, Mapping, Sequence

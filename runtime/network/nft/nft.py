@@ -1,7 +1,5 @@
 """Read and change the kernel's nftables: over netlink where `encoding` supports it, otherwise with `nft`."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections.abc import Collection, Mapping, Sequence

@@ -5,8 +5,6 @@ every node has all policies and the addresses of all containers, and accepts con
 other nodes without a check.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 

@@ -3,8 +3,6 @@
 The commands are in the format of libnftables-json(5). This module does no I/O.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 from typing import Any

@@ -3,8 +3,6 @@
 The kernel sends them as NFLOG netlink messages (linux/netfilter/nfnetlink_log.h).
 """
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 import struct

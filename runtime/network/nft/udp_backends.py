@@ -4,8 +4,6 @@ The conntrack entries of their clients must then be deleted, so that the kernel 
 no I/O.
 """
 
-from __future__ import annotations
-
 from collections.abc import Set
 
 from runtime.network.routes import Frontend

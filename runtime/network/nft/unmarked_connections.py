@@ -4,8 +4,6 @@ See `runtime.network.port_restrictions`. The rules are in the table that forward
 flush of iptables and return from any other flush together with the forwarding.
 """
 
-from __future__ import annotations
-
 from runtime.network.nft import expressions
 from runtime.network.nft.load_balancing import LocalOverlayConfig
 from runtime.network.nft.ruleset import IPV4, Chain, Expression, Family, Hook

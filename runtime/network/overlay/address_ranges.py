@@ -5,8 +5,6 @@ rejected. A network that is wider than the range, such as a VPN's route for 10.0
 avoided if possible, but a range within it may be configured.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
 from ipaddress import IPv4Network

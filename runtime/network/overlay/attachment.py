@@ -1,7 +1,5 @@
 """The interface through which new containers get their network and DNS resolvers from the overlay."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """Detect which optional features of the overlay this machine supports, for the node's status."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path

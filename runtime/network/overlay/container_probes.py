@@ -8,8 +8,6 @@ A resolver is also silent while its daemon is starting or overloaded. So the nod
 namespace, and the network is blamed only if that query is answered while the container's is not.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable, Sequence
 from contextlib import suppress

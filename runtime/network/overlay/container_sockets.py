@@ -1,7 +1,5 @@
 """Sockets in a container's network namespace, to send probes exactly as the container would."""
 
-from __future__ import annotations
-
 import os
 import socket
 import struct

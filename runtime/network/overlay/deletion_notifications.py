@@ -7,8 +7,6 @@ precede their marking. Other additions are found by the next periodic check. Thi
 Message layouts: rtnetlink(7), linux/netfilter/nfnetlink.h, linux/netfilter/nf_tables.h.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from runtime.network.netlink_messages import parse_attributes, parse_messages

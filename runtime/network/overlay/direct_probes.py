@@ -5,8 +5,6 @@ packets with containers' addresses, as clouds do with addresses that they did no
 after the node has responded to a probe on that path, and only while it keeps responding.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 
 from runtime.network.overlay.plan import Peer

@@ -6,8 +6,6 @@ steps are retried, and reported to the cluster as the reason for the status "deg
 everything stays in place, so that containers stay connected.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Protocol
 

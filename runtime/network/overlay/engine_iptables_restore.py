@@ -8,8 +8,6 @@ restrict them. Its rules that admit a machine are not, because the administrator
 Other chains to which these rules jump are restored with them, since iptables rejects a jump to a missing chain.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 

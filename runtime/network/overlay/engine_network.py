@@ -1,7 +1,5 @@
 """Manage the Docker network that connects this node's containers to the overlay's bridge."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import structlog

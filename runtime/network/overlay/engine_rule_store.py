@@ -4,8 +4,6 @@ Without a stored copy, the daemon cannot tell whether rules were lost, because D
 The copy is valid until the machine restarts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Protocol

@@ -1,7 +1,5 @@
 """The exception raised when the overlay network cannot be set up or repaired."""
 
-from __future__ import annotations
-
 
 class OverlayError(Exception):
     """A part of the overlay does not work now. The message is shown to users."""

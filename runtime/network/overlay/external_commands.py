@@ -1,7 +1,5 @@
 """Run the external programs that configure the overlay network, such as iptables-restore and wg."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import trio

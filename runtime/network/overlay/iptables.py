@@ -1,7 +1,5 @@
 """Keep the overlay network's iptables rules in place, and restore the container engine's rules if they are lost."""
 
-from __future__ import annotations
-
 from collections.abc import Container
 
 import structlog

@@ -41,8 +41,6 @@ arrive by any other link than its bridge, unless the network was created as an o
 Rules of nftables tables that drop such packets are not visible here. The probes detect them.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterator, Sequence
 

@@ -3,8 +3,6 @@
 It covers netlink requests (run in threads), the iptables and WireGuard programs, and kernel notifications.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress

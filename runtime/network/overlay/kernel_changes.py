@@ -3,8 +3,6 @@
 Changes refer to links by name, not by index, so that a change can refer to a link that an earlier one adds.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from runtime.network.overlay.kernel_state import Route, WireguardPeer

@@ -1,7 +1,5 @@
 """Data types for the kernel's links, routes and tunnel settings, as far as they concern the overlay network."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from msgspec import Struct

@@ -11,8 +11,6 @@ rules precede the first. That jump is never moved, because an administrator's sc
 that it calls, in which verdicts are replaced by marks. An ACCEPT in the original would skip the host's firewall.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 

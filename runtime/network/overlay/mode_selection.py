@@ -4,8 +4,6 @@ The overlay changes the machine's links, routes and packet rules. It is disabled
 machine or daemon. The reason is logged, and published ports still work through the routing mesh.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import os
 import socket

@@ -4,8 +4,6 @@ The state is read often, and grows with the number of containers, each of which 
 decodes the kernel's messages itself, and only the fields that are needed; pyroute2 decodes all.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 import struct

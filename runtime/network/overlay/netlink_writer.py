@@ -6,8 +6,6 @@ pyroute2 is imported on first use, and only by the package's own name. Its modul
 that began with different ones would fail.
 """
 
-from __future__ import annotations
-
 import errno
 import socket
 from collections.abc import Iterable, Iterator

@@ -5,8 +5,6 @@ until an admin sets `overlay.routed_from`. The decision is made once, before the
 change from open to closed.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Protocol
 

@@ -10,8 +10,6 @@ interfaces. And a bridge that was deleted is recreated with the same MAC, which 
 This module does no I/O.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ A packet consists of its kind, a random token and, in long probes, padding. A re
 cannot be used to amplify traffic.
 """
 
-from __future__ import annotations
-
 import secrets
 import socket
 from collections.abc import Callable, Sequence

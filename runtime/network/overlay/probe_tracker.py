@@ -1,7 +1,5 @@
 """Count consecutive unanswered probes for the overlay network's connectivity checks. Does no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Generic, TypeVar
 

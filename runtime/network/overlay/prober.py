@@ -5,8 +5,6 @@
 - From within a container's network namespace: this finds firewalls that drop only containers' packets.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from typing import Protocol

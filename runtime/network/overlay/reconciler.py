@@ -4,8 +4,6 @@ Some changes depend on the result of others; for example, a new interface must b
 driver applies changes and reads the state again until no more changes are due.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterator, Mapping, Sequence
 

@@ -1,7 +1,5 @@
 """Report this node's overlay status to the cluster whenever it changes."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus.commands import ReportOverlay

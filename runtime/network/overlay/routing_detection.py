@@ -5,8 +5,6 @@ understood may hold, and a mistake keeps a node as it was, with an alert. Rules 
 still apply once the node is closed. This module does no I/O.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Iterator, Sequence

@@ -3,8 +3,6 @@
 The lock is an abstract Unix socket, whose name can be bound only once per network namespace.
 """
 
-from __future__ import annotations
-
 import socket
 
 _NAME = "\0hivemind-overlay"

@@ -5,8 +5,6 @@ Each node probes the nodes that follow it in subnet order, so that every node is
 consists of a short packet and a maximum-size packet, because some paths drop only long packets.
 """
 
-from __future__ import annotations
-
 import enum
 import ipaddress
 from collections.abc import Callable

@@ -4,8 +4,6 @@ Both tunnels consist of an interface with this node's tunnel address, and a rout
 of an interface cannot be changed once it exists; if one of them is wrong, the interface is deleted and added again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from runtime.network.overlay.kernel_changes import (

@@ -4,8 +4,6 @@ If the kernel does not support WireGuard, the program wireguard-go provides the 
 `wg` through its standard input, where other users cannot read it.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import tempfile

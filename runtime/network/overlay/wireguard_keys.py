@@ -1,7 +1,5 @@
 """This node's WireGuard key pair, stored in its data directory from its first start until it leaves the cluster."""
 
-from __future__ import annotations
-
 import base64
 import binascii
 from pathlib import Path

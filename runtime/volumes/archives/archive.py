@@ -4,8 +4,6 @@
 and truncated archives are rejected. The functions block, so call them in a worker thread.
 """
 
-from __future__ import annotations
-
 import gzip
 import io
 import os

@@ -5,8 +5,6 @@ A sealed (encrypted) archive consists of `MAGIC`, the argon2id salt, the header 
 chunk is tagged as final, so truncated archives are rejected.
 """
 
-from __future__ import annotations
-
 import codecs
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -4,8 +4,6 @@ With many small files, `tarfile` spends longer on the headers than the rest of a
 files with extended attributes, holes or out-of-range numbers, are still handled by `tarfile`.
 """
 
-from __future__ import annotations
-
 import re
 import tarfile
 from functools import lru_cache

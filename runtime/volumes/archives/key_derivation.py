@@ -5,8 +5,6 @@ kills before any container or the daemon if memory runs out. The lock and the ca
 that they protect.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -4,8 +4,6 @@ An archive has the text as the pax comment of its first member, which other tar 
 work too, but it disables the fast path of `tar_reader` for every member, also in older versions.
 """
 
-from __future__ import annotations
-
 import math
 
 import msgspec

@@ -3,8 +3,6 @@
 The functions block, so call them in a worker thread. They raise OSError and the errors of `tarfile`.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -4,8 +4,6 @@ The tar uses POSIX.1-2001 (pax) format, with relative names and numeric owners. 
 GNU tar's encodings, which libarchive, Python and Docker also read. Writing blocks, so call it in a worker thread.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import re

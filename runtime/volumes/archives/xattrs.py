@@ -1,7 +1,5 @@
 """Extended attributes of files, such as access control lists and file capabilities."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Limits how many backups, verifications and restores a node runs concurrently, to bound their memory use."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 

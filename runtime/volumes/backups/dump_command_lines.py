@@ -3,8 +3,6 @@
 A preset is a built-in script for a type of database. The scripts are in `presets/`.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Sequence

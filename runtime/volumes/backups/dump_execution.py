@@ -3,8 +3,6 @@
 A preset is a built-in dump and restore script for a type of database.
 """
 
-from __future__ import annotations
-
 import re
 import secrets
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence

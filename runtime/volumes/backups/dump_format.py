@@ -4,8 +4,6 @@
 the command prints a tar archive. The functions block, so call them in a worker thread.
 """
 
-from __future__ import annotations
-
 import io
 from collections.abc import Iterator
 from typing import IO

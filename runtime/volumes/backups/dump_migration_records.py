@@ -4,8 +4,6 @@ A dump has no room for them: older versions reject any data before or after its 
 is not a backup's name, so listings skip it. It is encrypted like its dump, and is written only once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from contextlib import aclosing
 

@@ -1,7 +1,5 @@
 """Restores stored database dumps into the apps on this node."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import aclosing
 from functools import partial

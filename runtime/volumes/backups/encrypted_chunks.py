@@ -1,7 +1,5 @@
 """Encrypts backups as they are streamed to a store, and decrypts them as they are read back."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing, asynccontextmanager

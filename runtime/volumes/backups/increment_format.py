@@ -11,8 +11,6 @@ An index is `INDEX_MARK` followed by msgpack records, each preceded by its lengt
 block, so call them in a worker thread.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence

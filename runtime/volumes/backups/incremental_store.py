@@ -7,8 +7,6 @@ An empty size marker beside each data object names its size, so that a listing r
 the form of a data object's name, so all versions delete it with that object. Versions up to 0.8.0 wrote none.
 """
 
-from __future__ import annotations
-
 import secrets
 import tempfile
 import time

@@ -3,8 +3,6 @@
 The functions block.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 

@@ -1,7 +1,5 @@
 """Builds and parses the names of volume backups, and decides which backups have expired. Does no I/O."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections import Counter, defaultdict

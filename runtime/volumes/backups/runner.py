@@ -4,8 +4,6 @@ The cluster state records which backups are running. After a restart, the daemon
 immediately, or after a delay if it crashed. If the cluster abandons a backup, the daemon cancels it.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Iterable
 from contextlib import asynccontextmanager
 from functools import partial

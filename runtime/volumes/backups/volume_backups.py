@@ -1,7 +1,5 @@
 """Creates, lists, verifies and restores the scheduled backups of this node's volumes."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from functools import partial

@@ -9,8 +9,6 @@ A directory with its own quota cannot be swapped. Its contents are copied aside 
 The functions block, so call them in a worker thread.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import fcntl

@@ -1,7 +1,5 @@
 """Copies the files of one container engine volume into another."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, suppress

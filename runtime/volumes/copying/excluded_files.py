@@ -3,8 +3,6 @@
 No backup contains these files, so a restore would otherwise lose them.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

@@ -7,8 +7,6 @@ no link is followed.
 The functions block, so call them in a worker thread.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

@@ -3,8 +3,6 @@
 A fence blocks a replica's network traffic when this node's lease on its volumes expires.
 """
 
-from __future__ import annotations
-
 from contextlib import AbstractAsyncContextManager
 from typing import Protocol
 

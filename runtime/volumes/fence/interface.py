@@ -3,8 +3,6 @@
 All methods block briefly, and raise FenceError.
 """
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from msgspec import Struct

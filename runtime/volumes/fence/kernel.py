@@ -1,7 +1,5 @@
 """Implements fences, which block a volume writer's traffic, with nftables in container network namespaces."""
 
-from __future__ import annotations
-
 import os
 import secrets
 import socket

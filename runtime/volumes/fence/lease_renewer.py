@@ -5,8 +5,6 @@ to the cluster whether the fences are armed (enforced on all replicas, so that a
 container starts until their fence is in place.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from functools import partial

@@ -4,8 +4,6 @@ The leader normally grants them. Without a leader, the volumes' mirrors can prom
 resort, an admin can override fencing.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Mapping

@@ -5,8 +5,6 @@ the `FencingKernel`, so this code can run in a simulation. The methods block, an
 may come from any monotonic clock.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping
 

@@ -4,8 +4,6 @@ It must work without a leader, when the API cannot write, so it is stored as fil
 ends when a leader responds.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 

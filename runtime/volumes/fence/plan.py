@@ -4,8 +4,6 @@ Volumes are identified by the engine names of their copies, because a lease cove
 module does no I/O.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from consensus.model.namespace import strip_namespace

@@ -20,8 +20,6 @@ set back, and the wall clock also counts time during which the machine was suspe
 This module does no I/O. Source: linux/netfilter/nf_tables.h.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable, Iterator
 

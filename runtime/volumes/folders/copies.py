@@ -3,8 +3,6 @@
 The files are stored on two nodes in the cluster's registry, so a local copy can be removed once no container uses it.
 """
 
-from __future__ import annotations
-
 import math
 import os
 from collections import defaultdict

@@ -4,8 +4,6 @@ The image is an OCI artifact with two layers: an archive of the files, and the r
 the archive, applies the client's edits as for a local volume, and stores the result as the image's next version.
 """
 
-from __future__ import annotations
-
 import hashlib
 import tempfile
 from collections.abc import AsyncIterator, Callable, Iterator

@@ -5,8 +5,6 @@ contents are folders in a private work directory on the same file system. Each s
 and raise OSError and VolumeError.
 """
 
-from __future__ import annotations
-
 import os
 import posixpath
 import secrets

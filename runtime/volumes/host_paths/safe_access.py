@@ -3,8 +3,6 @@
 All further access goes through file descriptors, so a symlink that appears later has no effect.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import posixpath

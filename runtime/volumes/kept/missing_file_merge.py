@@ -3,8 +3,6 @@
 As in `file_access`, no symbolic link in the volume is followed. The functions block.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import shutil

@@ -3,8 +3,6 @@
 Source: ``linux/fiemap.h``.
 """
 
-from __future__ import annotations
-
 import fcntl
 import struct
 

@@ -4,8 +4,6 @@ That comparison ignores timestamps, because after a power failure btrfs may repl
 container may write to either tree. The functions block, and raise OSError.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Callable, Collection, Iterator

@@ -5,8 +5,6 @@ changes, because file names need the same permissions as a backup. The list of c
 subvolume, and is deleted with it.
 """
 
-from __future__ import annotations
-
 import os
 import secrets
 from collections import Counter, defaultdict

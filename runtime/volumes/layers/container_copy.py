@@ -1,7 +1,5 @@
 """Fills a volume from the archive of a container's directory."""
 
-from __future__ import annotations
-
 import io
 import os
 import posixpath

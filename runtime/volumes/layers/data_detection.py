@@ -3,8 +3,6 @@
 Detection uses file names only. Caches, logs, temporary files and build output are not considered data.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from posixpath import basename, dirname

@@ -4,8 +4,6 @@ The engine compares the whole container with its image, which can take seconds. 
 caller has stopped waiting, and its result is cached for the next caller.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from functools import partial

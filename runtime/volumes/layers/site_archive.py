@@ -4,8 +4,6 @@ The volume's root stands for the container's. The files' parent directories keep
 can still write to them after the copy has been unpacked in another container.
 """
 
-from __future__ import annotations
-
 import hashlib
 import posixpath
 import tarfile

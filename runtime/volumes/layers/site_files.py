@@ -4,8 +4,6 @@ The files become a kept copy, which only a user deletes. A container is marked w
 the cluster may have forgotten its task, or even its node, by the time it is removed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 

@@ -4,8 +4,6 @@ Whatever the site has written is saved, unless it is known to be disposable. The
 whether a deploy is refused, so a wrong guess loses nothing.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from posixpath import dirname

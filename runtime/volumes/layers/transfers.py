@@ -3,8 +3,6 @@
 See consensus/model/data_transfer.py.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Collection, Mapping
 
 import structlog

@@ -1,7 +1,5 @@
 """Waits, on any node, until all writes to a namespace's replicated volumes would survive a failover."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable
 from weakref import WeakValueDictionary

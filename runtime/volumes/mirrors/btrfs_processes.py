@@ -1,7 +1,5 @@
 """Runs `btrfs send` and `btrfs receive`, connecting each program's data stream to a socket."""
 
-from __future__ import annotations
-
 import os
 import re
 import socket

@@ -5,8 +5,6 @@ volume, so one that the cluster has neither recorded nor discarded is converted 
 retained ("kept") copy.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import structlog

@@ -7,8 +7,6 @@ not changed since is consistent with any later one.
 The functions block, and raise OSError.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Mapping

@@ -4,8 +4,6 @@ The writer sends rounds of snapshots while the apps run, has the apps stopped, s
 switch. The cluster state records the current stage, so a restarted daemon resumes the move.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager

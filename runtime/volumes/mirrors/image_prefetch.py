@@ -1,7 +1,5 @@
 """Pre-pulls apps' images on the mirrors of their volumes, so a move or failover need not wait for a registry."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 
 import structlog

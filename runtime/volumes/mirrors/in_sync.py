@@ -9,8 +9,6 @@ Changes must therefore happen in this order, where a round is a replicated set o
 Times use trio's clock.
 """
 
-from __future__ import annotations
-
 import math
 import secrets
 from collections import deque

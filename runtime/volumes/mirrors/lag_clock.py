@@ -5,8 +5,6 @@ writer, which returns it with snapshots that it took after the stamp arrived. Th
 stamp, however long either message was in transit.
 """
 
-from __future__ import annotations
-
 import time
 from functools import cache
 from pathlib import Path

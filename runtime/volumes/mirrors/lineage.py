@@ -5,8 +5,6 @@ that took the snapshot, and the snapshot's sequence number in that run. The writ
 run. A snapshot of its own copy with a higher number proves that its disk was rolled back. This module does no I/O.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 import secrets

@@ -3,8 +3,6 @@
 It stays completely idle on a node without replicated volumes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Hashable, Iterator
 
 import structlog

@@ -5,8 +5,6 @@ attributed to the whole pool. The findings are stored in `<pool>/.health`, so a 
 them. Damaged files are re-read with increasing backoff, because a transient I/O error looks like damage.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Iterator

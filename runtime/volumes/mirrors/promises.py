@@ -5,8 +5,6 @@ and accepts promotion only after its last promise has expired. Two writers are t
 majority. The idea comes from Patroni's failsafe mode.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable
 

@@ -3,8 +3,6 @@
 A round is a set of snapshots of a volume group at one instant. Methods raise VolumeError.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path

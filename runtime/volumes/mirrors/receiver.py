@@ -1,7 +1,5 @@
 """The mirror's side of volume replication: receives rounds (consistent sets of snapshots) from a writer."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable
 from contextlib import suppress

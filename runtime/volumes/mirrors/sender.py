@@ -3,8 +3,6 @@
 Each link has its own connection and pace, so a slow mirror does not delay the others.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 A round is a set of snapshots of the group's volumes at one instant. All calls raise VolumeError.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from runtime.peers.rpc import NOTHING, Service

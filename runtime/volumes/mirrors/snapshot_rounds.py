@@ -4,8 +4,6 @@ It also keeps the older snapshots that mirrors need as parents for incremental s
 replication link asks for one, so a dead or busy mirror causes no snapshots.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import suppress

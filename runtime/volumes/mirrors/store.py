@@ -10,8 +10,6 @@ A round is a set of snapshots of one instant. Only the record proves that a rece
 atomically for all its volumes. Methods raise OSError.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

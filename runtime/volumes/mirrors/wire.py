@@ -14,8 +14,6 @@ slices lets the mirror free space as the data arrives, and report a failure whil
 Other versions use this protocol too, so fields may only be added.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from typing import Annotated, TypeVar

@@ -4,8 +4,6 @@ With durable responses, the proxy takes a ticket for the writes so far, and dela
 writes are replicated.
 """
 
-from __future__ import annotations
-
 import trio
 
 from consensus.queries.volumes.durable_responses import list_groups_delaying_responses

@@ -5,8 +5,6 @@ without those writes, so a request that began before the loss must fail. A plann
 nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 import msgspec

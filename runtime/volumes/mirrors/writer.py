@@ -3,8 +3,6 @@
 It maintains a link to each mirror, reports the mirrors' state to the cluster, and executes any handover (planned move).
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Mapping, Sequence
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The dependencies of replication and handovers on a writer node."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from consensus.replica.proposer import Proposer

@@ -7,8 +7,6 @@ Containers created by earlier versions keep their data in volumes that only the 
 the cluster immediately records a new volume for each, and the data is copied into it once the container is gone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import suppress
 

@@ -3,8 +3,6 @@
 Source: Docker's local volume driver (`docker volume create --opt type=… --opt o=… --opt device=…`, mount(8)).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 
 from consensus.model.mounts import BindMount, HasMounts, VolumeMount

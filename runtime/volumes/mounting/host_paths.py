@@ -4,8 +4,6 @@ A container that mounts a host path is not scheduled until the nodes have checke
 milliseconds.
 """
 
-from __future__ import annotations
-
 import math
 import operator
 import os

@@ -1,7 +1,5 @@
 """Prepares a container's mounted directories, before it is created and before each start."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from functools import partial

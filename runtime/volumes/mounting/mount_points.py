@@ -1,7 +1,5 @@
 """Creates the mount points inside a container's read-only mounts, where the engine cannot create them."""
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

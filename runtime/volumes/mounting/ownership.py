@@ -1,7 +1,5 @@
 """Makes the volumes that a user has added to a stack's service writable for the service's user."""
 
-from __future__ import annotations
-
 import io
 import tarfile
 

@@ -1,7 +1,5 @@
 """Finds out whether a host path has files, is an empty directory, or is no data of this node. Blocks on I/O."""
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Iterable

@@ -4,8 +4,6 @@ An engine volume is created only if the volume has never had data on this node, 
 replaced by an empty volume. A copy is a volume's data on one node; the live copy is the copy that containers mount.
 """
 
-from __future__ import annotations
-
 import os
 import secrets
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping

@@ -8,8 +8,6 @@ The anonymous volumes of jobs and hooks last only for one attempt, so they are h
 volumes have already been converted to named volumes at this point (see `anonymous`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """Creates the engine volumes for scratch directories, and removes them after their replica has ended."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import structlog

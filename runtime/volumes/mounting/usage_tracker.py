@@ -4,8 +4,6 @@ A running container keeps the directory that the volume had when it started, so 
 a container and replacing a volume's data are therefore mutually exclusive: whichever comes second is refused.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager

@@ -6,8 +6,6 @@ the daemon was down. During an update, the waiting task also reports which task 
 the leader stop that task.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Protocol
 

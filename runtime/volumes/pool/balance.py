@@ -4,8 +4,6 @@ In a pool that has ever been full, all space is allocated to data chunks. Writes
 of the pool is free, and by that point a balance fails too. Source: btrfs-balance(8), "ENOSPC".
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

@@ -3,8 +3,6 @@
 All functions block and raise OSError. They release the GIL, so calls from several threads run concurrently.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

@@ -5,8 +5,6 @@ direct I/O, which makes btrfs verify the on-disk checksums and leaves the apps' 
 followed.
 """
 
-from __future__ import annotations
-
 import errno
 import mmap
 import os

@@ -1,7 +1,5 @@
 """Decides how large the image file that holds the btrfs storage pool should be. Does no I/O."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 from msgspec.structs import replace
 

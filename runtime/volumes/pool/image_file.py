@@ -4,8 +4,6 @@ The file is always fully allocated: if a full disk rejected a write to a hole, b
 read-only. All functions block and raise OSError.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import mmap

@@ -5,8 +5,6 @@ another disk. The engine's volumes therefore keep their paths when the pool move
 broken link.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from consensus.atomic_files import sync_directory

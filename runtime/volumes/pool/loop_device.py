@@ -5,8 +5,6 @@ loop device keeps that lock. Any other process, in any mount namespace, can ther
 All functions block and raise OSError.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import itertools

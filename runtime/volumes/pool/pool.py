@@ -8,8 +8,6 @@ The pool's directory contains `root` and, if the disk is not btrfs, the image fi
     tmp/                       emptied when a daemon opens the pool
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from contextlib import suppress

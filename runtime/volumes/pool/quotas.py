@@ -7,8 +7,6 @@ and a volume that begins as a snapshot would count as empty.
 All functions block and raise OSError. They need CAP_SYS_ADMIN.
 """
 
-from __future__ import annotations
-
 import errno
 import struct
 from collections.abc import Iterator

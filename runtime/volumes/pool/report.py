@@ -1,7 +1,5 @@
 """Reports to the cluster whether this node can have a storage pool, and any damage in the pool."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import trio

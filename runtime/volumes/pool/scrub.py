@@ -3,8 +3,6 @@
 Sources: btrfs-scrub(8), btrfs-device(8).
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import signal

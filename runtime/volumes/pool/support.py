@@ -3,8 +3,6 @@
 The checks change nothing and start no programs.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -4,8 +4,6 @@ The pool is the source of truth: each volume's labels are stored next to its sub
 to mount, so it is re-created whenever it is missing, and a container cannot start while the pool is unmounted.
 """
 
-from __future__ import annotations
-
 import errno
 import secrets
 import time

@@ -9,8 +9,6 @@ followed. The journal identifies the files that an interrupted merge has added, 
 containers have run again. The functions block, and raise OSError and VolumeError.
 """
 
-from __future__ import annotations
-
 import enum
 import errno
 import os

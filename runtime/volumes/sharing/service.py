@@ -3,8 +3,6 @@
 The volume is only read. It stays the live data until the cluster applies `ShareVolume`, so every step can be repeated.
 """
 
-from __future__ import annotations
-
 import os
 import posixpath
 import shlex

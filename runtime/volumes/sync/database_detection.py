@@ -5,8 +5,6 @@ or by its companion files, whatever its name. A directory-based store is detecte
 uses. This module does no I/O.
 """
 
-from __future__ import annotations
-
 import codecs
 import re
 from collections.abc import Callable, Collection

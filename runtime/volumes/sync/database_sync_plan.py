@@ -13,8 +13,6 @@ A store that containers have written to stays protected even if the folder gets 
 the base then have the kind `other`, which matches nothing in the volume.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator, Mapping
 from posixpath import join, split

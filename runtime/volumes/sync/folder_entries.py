@@ -3,8 +3,6 @@
 It runs both on the node and on the client's machine, which may not be Linux.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import socket

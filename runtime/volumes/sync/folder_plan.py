@@ -6,8 +6,6 @@ unresolved, nothing is copied, because the files may depend on each other. Group
 together, such as databases ("stores"), are planned by `database_sync_plan`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from posixpath import dirname
 from typing import Annotated, Literal

@@ -5,8 +5,6 @@ is followed. The base is the folder's state at the last sync; `sync_base` stores
 in a worker thread.
 """
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import os

@@ -6,8 +6,6 @@ files under `files`. A rollback is a sync from that copy, so it can itself be re
 The functions block, and raise OSError.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import shutil

@@ -7,8 +7,6 @@ Other file systems limit attributes to a few KiB, so there the record is a file 
 The functions block, and raise OSError.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import secrets

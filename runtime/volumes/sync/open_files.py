@@ -1,7 +1,5 @@
 """Checks whether any process on this machine has a file open for writing. The check blocks."""
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Collection

@@ -3,8 +3,6 @@
 It saves the files that will be replaced, and stops or freezes the containers that write to the volume.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, AsyncExitStack, contextmanager, nullcontext
 from functools import partial

@@ -5,8 +5,6 @@ the final pass, so that the copy is crash-consistent. For those volumes, a folde
 `folder_undo`.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Takes the required volume snapshots before an updated app or stack starts a container or its `pre` hook."""
 
-from __future__ import annotations
-
 import math
 import operator
 from collections.abc import Callable, Iterable

@@ -1,7 +1,5 @@
 """Tests that failed logins delay further attempts, counted by user, by address and by both together."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from api.auth.lockout import FAILURE_TTL_S, MAX_KEYS, LoginThrottle

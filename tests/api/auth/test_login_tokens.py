@@ -1,7 +1,5 @@
 """Tests login tokens, which are JWTs signed with EdDSA (RFC 7519, RFC 8037)."""
 
-from __future__ import annotations
-
 import base64
 import json
 

@@ -1,7 +1,5 @@
 """Tests argon2id password hashes (RFC 9106), which are computed outside the event loop."""
 
-from __future__ import annotations
-
 import gc
 import time
 

@@ -1,7 +1,5 @@
 """Tests TOTP codes against the vectors of RFC 6238, appendix B."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

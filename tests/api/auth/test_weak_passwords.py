@@ -1,7 +1,5 @@
 """Tests that weak passwords are refused when they are set (NIST SP 800-63B, "Memorized Secret Verifiers")."""
 
-from __future__ import annotations
-
 import base64
 from typing import Any
 

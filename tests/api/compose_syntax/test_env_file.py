@@ -1,7 +1,5 @@
 """Tests the parsing of `.env` files, as Docker Compose's documentation defines them."""
 
-from __future__ import annotations
-
 import pytest
 
 from api.compose_syntax.env_file import parse_env_file_for_import

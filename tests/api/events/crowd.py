@@ -8,8 +8,6 @@ of JSON when all clients are connected, when all have the first events, when the
 at the end the number of stalled clients that the server disconnected.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import os

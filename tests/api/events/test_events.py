@@ -1,7 +1,5 @@
 """Tests the event streams over WebSocket and SSE."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests that streams signal the loss of the leader, and that reads at a leaderless node are marked as stale."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

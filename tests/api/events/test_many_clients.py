@@ -1,7 +1,5 @@
 """Tests that each of many WebSocket clients gets every event once, and that stalled clients delay no others."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

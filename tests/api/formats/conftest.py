@@ -1,7 +1,5 @@
 """Fixtures for the tests of detection."""
 
-from __future__ import annotations
-
 import itertools
 from datetime import date
 

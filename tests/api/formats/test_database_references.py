@@ -1,7 +1,5 @@
 """Tests which variable references of a compose project resolve to an added database's URL."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

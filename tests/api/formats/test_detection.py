@@ -1,7 +1,5 @@
 """Tests the detection of a project's language and tools, and the compose file that is generated for it."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

@@ -1,7 +1,5 @@
 """Tests the guesses of project detection in ambiguous cases, and its warnings about them."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Tests the detection of PHP and Hugo projects, of runtime versions, and of applications that a deploy omits."""
 
-from __future__ import annotations
-
 import itertools
 import json
 

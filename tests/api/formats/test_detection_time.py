@@ -1,7 +1,5 @@
 """Tests that the parsers of project detection never crash and run in linear time on repetitive input."""
 
-from __future__ import annotations
-
 import json
 import time
 from itertools import product

@@ -1,7 +1,5 @@
 """Tests the HTTP server on real sockets: fixes for hypercorn's bugs, and misbehaving clients."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

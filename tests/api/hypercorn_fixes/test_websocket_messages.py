@@ -1,7 +1,5 @@
 """Tests how the app receives a client's WebSocket messages."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

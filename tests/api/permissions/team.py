@@ -1,7 +1,5 @@
 """A cluster in which an admin and a tenant's operator share the namespace `shop`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import yaml

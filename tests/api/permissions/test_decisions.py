@@ -1,7 +1,5 @@
 """Tests that decisions.toml has a permission decision for every command, table, stored-value reader and destination."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 from functools import cache

@@ -1,7 +1,5 @@
 """Tests that the user who sets a data destination is recorded as responsible, and that offboarding finds it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

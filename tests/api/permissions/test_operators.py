@@ -1,7 +1,5 @@
 """Tests that a tenant's operator can do everything in the tenant's namespaces, and that a dry run predicts refusals."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from functools import partial

@@ -1,7 +1,5 @@
 """Tests that users cannot escalate privileges by editing a stored input of a more privileged later operation."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

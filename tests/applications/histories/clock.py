@@ -1,7 +1,5 @@
 """The time of a history on real hosts."""
 
-from __future__ import annotations
-
 import os
 import time
 

@@ -1,7 +1,5 @@
 """Follows the stack's containers at the engines, without asking the cluster, and reports them to the checks."""
 
-from __future__ import annotations
-
 import json
 from contextlib import suppress
 from dataclasses import dataclass, field

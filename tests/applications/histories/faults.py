@@ -1,7 +1,5 @@
 """Those of the simulation's faults that the lab can cause, with the same interface."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from functools import partial
 

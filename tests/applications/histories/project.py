@@ -1,7 +1,5 @@
 """The simulation's compose project, with real programs in its services."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import Any

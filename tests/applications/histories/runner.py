@@ -1,7 +1,5 @@
 """Joins drawn histories, and runs them on one cluster, between one opening and one closing sequence."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import time

@@ -1,7 +1,5 @@
 """The client, which writes through the stack's domain, and reports the responses to the checks."""
 
-from __future__ import annotations
-
 import itertools
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """Tests an app's volumes, services and dependencies during updates and rollbacks."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from consensus import commands as c

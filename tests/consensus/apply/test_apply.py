@@ -1,7 +1,5 @@
 """Tests the effects and refusals of each command. test_machine.py checks that refusals never change the state."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 

@@ -1,7 +1,5 @@
 """Tests the index of apps whose completion other apps wait for."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus import commands as c

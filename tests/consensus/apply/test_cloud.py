@@ -1,7 +1,5 @@
 """Tests cloud machine commands: linking a node to its machine, and ignoring late reports."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus import commands as c

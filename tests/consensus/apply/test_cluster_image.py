@@ -1,7 +1,5 @@
 """Tests the commands for images stored in the cluster's registry."""
 
-from __future__ import annotations
-
 from consensus.apply.cluster_image import list_used_digests
 from consensus.commands import (
     AdvanceDeployment,

@@ -1,7 +1,5 @@
 """Tests the recovery point taken before a stack deploy, and which one a rollback with data restores."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

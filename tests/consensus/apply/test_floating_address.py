@@ -1,7 +1,5 @@
 """Tests floating addresses in the replicated state."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Tests commands that only create, update or delete one row."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests HTTP route ownership: a domain and path belongs to one app, and a domain to one tenant."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Tests stored idempotent responses: exclusive claims of a key, and the table's size limits."""
 
-from __future__ import annotations
-
 import pytest
 
 from consensus.apply import idempotent_response

@@ -1,7 +1,5 @@
 """Tests which changes replace or keep a revision's image digests, and that a rollback restores them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests applying image update results, also when the app has changed in the meantime."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

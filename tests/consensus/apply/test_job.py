@@ -1,7 +1,5 @@
 """Tests the effects and refusals of each command for jobs and runs."""
 
-from __future__ import annotations
-
 from typing import Any, Literal
 
 import pytest

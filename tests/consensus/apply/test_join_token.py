@@ -1,7 +1,5 @@
 """Tests join tokens with an expiry or a limit on the nodes that may use them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from consensus import commands as c

@@ -2,8 +2,6 @@
 the event loop. The leader proposes the rest in further entries.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from consensus import commands as c

@@ -1,7 +1,5 @@
 """Tests names that are unique per namespace, and cluster-wide names while nodes of an older version may be members."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Tests namespaces in the replicated state, and the permission checks when a command is applied."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Tests the command that adds a node."""
 
-from __future__ import annotations
-
 from consensus import commands as c
 from consensus.outcomes import Refusal
 from tests.consensus.making import Feed, facts

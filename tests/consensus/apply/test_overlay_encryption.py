@@ -1,7 +1,5 @@
 """Tests that overlay encryption needs support on all nodes, and stays on while a network policy requires it."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Tests that an app reserves the published ports of both its old and its new spec during a deployment."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Tests which updates trigger a volume snapshot, and which snapshots are deleted automatically."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st

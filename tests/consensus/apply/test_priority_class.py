@@ -1,7 +1,5 @@
 """Tests that a priority class cannot be deleted while an app uses it."""
 
-from __future__ import annotations
-
 import pytest
 
 from consensus import commands as c

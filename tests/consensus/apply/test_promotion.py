@@ -1,7 +1,5 @@
 """Tests manual promotion of deployments: after a pause, during a wait, and of the winner of an A/B test."""
 
-from __future__ import annotations
-
 import pytest
 
 from consensus import commands as c

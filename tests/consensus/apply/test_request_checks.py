@@ -1,7 +1,5 @@
 """Tests the checks of user commands: idempotency keys, guards against concurrent changes, and audit records."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus import commands as c

@@ -1,7 +1,5 @@
 """Tests services: ports, virtual addresses, and settings that an update omits."""
 
-from __future__ import annotations
-
 import ipaddress
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests the number of replicas in each deployment step, also when the app is scaled during the deployment."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

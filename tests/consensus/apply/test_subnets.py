@@ -1,7 +1,5 @@
 """Tests that each overlay node keeps a subnet until it is removed, and that an alert reports when none is left."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

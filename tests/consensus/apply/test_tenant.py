@@ -1,7 +1,5 @@
 """Tests tenants and their quotas, which are computed from the specs in their namespaces."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

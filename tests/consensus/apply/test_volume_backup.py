@@ -1,7 +1,5 @@
 """Tests the effects and refusals of each command for scheduled backups."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that no container keeps running on the data of a volume that was deleted by force."""
 
-from __future__ import annotations
-
 import pytest
 
 from consensus import commands as c

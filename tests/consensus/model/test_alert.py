@@ -1,7 +1,5 @@
 """Tests reading an alert's kind and subject from its fields or, before feature level 3, from its ID."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

@@ -1,7 +1,5 @@
 """Tests that validation errors for container settings name the field and the expected value."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests cron schedule times, also across daylight saving changes (Debian's rules, as in cronsim)."""
 
-from __future__ import annotations
-
 import itertools
 from datetime import UTC, datetime
 

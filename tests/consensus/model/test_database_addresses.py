@@ -1,7 +1,5 @@
 """Tests recognising database addresses in the formats that frameworks use, regardless of credentials."""
 
-from __future__ import annotations
-
 from urllib.parse import quote
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the validation of an app's HTTP routes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """Tests image name parsing (the distribution project's grammar), and which images a deployment must resolve."""
 
-from __future__ import annotations
-
 import pytest
 
 from consensus.model.deployment import Change

@@ -1,7 +1,5 @@
 """Tests that a migration record distinguishes old migration versions from new ones, in any deploy order."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """Tests detecting database data directories that a secret reference has moved out of their volumes."""
 
-from __future__ import annotations
-
 import itertools
 import re
 

@@ -1,7 +1,5 @@
 """Tests that invalid mounts are rejected at deploy time with the name of the field."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

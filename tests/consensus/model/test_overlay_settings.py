@@ -1,7 +1,5 @@
 """Tests the validation of `overlay.routed_from`."""
 
-from __future__ import annotations
-
 import pytest
 
 from consensus.model.overlay_network import OverlaySettings

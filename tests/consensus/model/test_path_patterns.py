@@ -1,7 +1,5 @@
 """Tests ``.dockerignore`` matching, with examples from Docker's reference and from moby/patternmatcher's tests."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the validation of an app's ports."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

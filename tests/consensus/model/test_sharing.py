@@ -1,7 +1,5 @@
 """Tests whether a spec allows other replicas to write to its volumes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the reasons why a task cannot start yet, and the messages that stored them before feature level 3."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Tests the parameters of deployment strategies and their validation."""
 
-from __future__ import annotations
-
 import pytest
 
 from consensus.model.update_strategy import (

@@ -1,7 +1,5 @@
 """Tests detecting missing or invalid environment variables in the exit output of real programs."""
 
-from __future__ import annotations
-
 import pytest
 
 from consensus.model.variable_errors import find_missing_variable, find_rejected_variable

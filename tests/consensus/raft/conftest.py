@@ -1,7 +1,5 @@
 """Several RaftNodes in one trio process: in-memory links with cut and heal, and a small state machine."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Generator, Iterable, Iterator
 from pathlib import Path

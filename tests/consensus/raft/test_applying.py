@@ -1,7 +1,5 @@
 """An entry whose handler raises is applied once, and does not stop the others."""
 
-from __future__ import annotations
-
 from pysyncobj import FAIL_REASON
 
 from consensus.cooperative_steps import run_steps_to_completion

@@ -1,7 +1,5 @@
 """Without a leader, a node applies the entries that it knows to be committed, and no others."""
 
-from __future__ import annotations
-
 import errno
 import threading
 from pathlib import Path

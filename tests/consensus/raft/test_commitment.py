@@ -1,7 +1,5 @@
 """The leader counts itself only after its own fdatasync, and stops leading without a quorum."""
 
-from __future__ import annotations
-
 ACK = {"next_node_idx": 3, "reset": False, "success": True, "exchange": 1}
 
 

@@ -4,8 +4,6 @@ A node without others cannot be repaired by them. It either has every acknowledg
 it refuses to start and names the file and the way out. One of three nodes recovers completely or refuses.
 """
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Pre-votes, followers that stay with a live leader, durable votes, and terms in replies."""
 
-from __future__ import annotations
-
 import pytest
 
 from consensus.raft.storage import create_storage

@@ -1,7 +1,5 @@
 """Messages that promise durability wait for fdatasync, which covers all of them without blocking the event loop."""
 
-from __future__ import annotations
-
 import threading
 import time
 

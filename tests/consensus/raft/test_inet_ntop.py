@@ -1,7 +1,5 @@
 """PySyncObj's import breaks `socket.inet_ntop` for everybody else in the process; ours mends it."""
 
-from __future__ import annotations
-
 import socket
 
 import consensus.raft

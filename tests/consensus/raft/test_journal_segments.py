@@ -3,8 +3,6 @@
 The kinds of damage are torn records, zeroed pages, flipped bits, and truncated or missing segments.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from contextlib import suppress

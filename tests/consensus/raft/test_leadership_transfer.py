@@ -1,7 +1,5 @@
 """Proposals wait during a transfer of the leadership, and then get a definite answer (dissertation, 3.10)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from consensus.raft.log_record import REGULAR

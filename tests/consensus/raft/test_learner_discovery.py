@@ -1,7 +1,5 @@
 """Every node follows a new leader because of the election, without waiting for a timer."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

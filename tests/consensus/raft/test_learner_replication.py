@@ -1,7 +1,5 @@
 """Replication to learners outside the commit path: which entries they get, when, and how many in one step."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

@@ -1,7 +1,5 @@
 """Learners, voters, and the changes between them."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 import trio

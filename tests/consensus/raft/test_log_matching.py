@@ -1,7 +1,5 @@
 """Which entries a follower removes, and which it commits."""
 
-from __future__ import annotations
-
 import pytest
 
 from consensus.raft import RaftError

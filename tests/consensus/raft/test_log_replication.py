@@ -1,7 +1,5 @@
 """Flow control, and answers that match exactly one exchange."""
 
-from __future__ import annotations
-
 from tests.consensus.raft.conftest import Bench
 
 

@@ -1,7 +1,5 @@
 """One membership change at a time, and a voter set that follows the log."""
 
-from __future__ import annotations
-
 from pysyncobj import FAIL_REASON
 
 from consensus.raft.voter_set import VoterChange, encode_voter_change

@@ -1,7 +1,5 @@
 """Each type of message that passes the check at the door has a handler."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """RaftNode end to end: several nodes in one process, on real files."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

@@ -1,7 +1,5 @@
 """The files of a stopped node: inspected, and made to lead alone after a lost quorum."""
 
-from __future__ import annotations
-
 import pytest
 
 from consensus.raft import RaftConfig, StorageMisused

@@ -1,7 +1,5 @@
 """Partitions: no acknowledged write is lost, a stale leader's writes are ambiguous, a leader without quorum stops."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

@@ -1,7 +1,5 @@
 """What we rely on in PySyncObj, and what must never be used of it."""
 
-from __future__ import annotations
-
 import inspect
 import pickle
 

@@ -1,7 +1,5 @@
 """Routes around a broken link. `simulation.degraded` tests whole clusters."""
 
-from __future__ import annotations
-
 import pytest
 
 HEARTBEAT = {"type": "append_entries", "from_term": 1, "term": 1, "commit_index": 0, "exchange": 1}

@@ -4,8 +4,6 @@ The simulation runs in a process of its own, because only then does a seed repro
 thousands of seeds.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

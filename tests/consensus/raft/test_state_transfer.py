@@ -1,7 +1,5 @@
 """Export of a node's state to a file, and replacement of a wrong state, after which the log continues."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

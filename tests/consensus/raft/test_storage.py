@@ -1,7 +1,5 @@
 """A node whose files are damaged either starts with all data, or refuses and names the file and the way out."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import struct

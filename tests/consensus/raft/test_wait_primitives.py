@@ -1,7 +1,5 @@
 """Sleeps that end early, and deadlines of events."""
 
-from __future__ import annotations
-
 import math
 
 import trio

@@ -1,7 +1,5 @@
 """Tests that the leader sends each alert and its resolution once, in batches, despite receiver and leader failures."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from typing import Any

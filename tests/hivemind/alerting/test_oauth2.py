@@ -3,8 +3,6 @@
 Sources: RFC 6749, sections 4.4 and 5; the XOAUTH2 exchange as Microsoft and Google describe it.
 """
 
-from __future__ import annotations
-
 import json
 import ssl
 import threading

@@ -1,7 +1,5 @@
 """Tests the payloads and error messages of the webhook, Slack, Alertmanager and SMTP senders."""
 
-from __future__ import annotations
-
 import json
 import ssl
 from collections.abc import AsyncIterator

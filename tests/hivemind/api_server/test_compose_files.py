@@ -1,7 +1,5 @@
 """Tests loading Compose files that a client sends as text, without the files that they refer to."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

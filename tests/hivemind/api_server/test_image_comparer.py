@@ -1,7 +1,5 @@
 """Tests which index or manifest changes count as a new image for an architecture, against a local registry."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests reading image metadata from a local registry."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

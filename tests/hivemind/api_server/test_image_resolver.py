@@ -1,7 +1,5 @@
 """Tests that image resolution waits only once, for a few seconds, for an unresponsive registry."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 import trio.testing

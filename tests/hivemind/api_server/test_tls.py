@@ -1,7 +1,5 @@
 """Tests TLS on the API port: certificates from the cluster CA, and certificate files replaced at runtime."""
 
-from __future__ import annotations
-
 import ssl
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests the choice of a backup capture method for every mix of volumes and every outcome of a freeze."""
 
-from __future__ import annotations
-
 from itertools import product
 from types import SimpleNamespace
 

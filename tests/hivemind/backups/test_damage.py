@@ -3,8 +3,6 @@
 The objects are listed from the disk, so a new kind is included automatically.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import re

@@ -1,7 +1,5 @@
 """Tests that the inventory shows whether a repository is complete, using copies that lack an object or folder."""
 
-from __future__ import annotations
-
 import os
 import random
 import re

@@ -1,7 +1,5 @@
 """Tests restore test verification: the download budget, the rotation through all data, and WAL and image checks."""
 
-from __future__ import annotations
-
 import random
 
 import msgspec

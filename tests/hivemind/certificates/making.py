@@ -1,7 +1,5 @@
 """Certificates for tests, made by CAs of their own."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from typing import Any
 

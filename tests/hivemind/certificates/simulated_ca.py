@@ -3,8 +3,6 @@
 The limits are those of https://letsencrypt.org/docs/rate-limits/ of August 2026. It checks no signatures and no proofs.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 from collections import Counter

@@ -1,7 +1,5 @@
 """Tests the ACME client against responses that Pebble does not produce."""
 
-from __future__ import annotations
-
 import base64
 import json
 from datetime import UTC, datetime

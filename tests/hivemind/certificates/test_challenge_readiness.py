@@ -1,7 +1,5 @@
 """Tests that the leader waits until the nodes serve an ACME challenge before requesting its validation."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the certificate controller: DNS challenges, external accounts, rejections, rate limits and the cluster CA."""
 
-from __future__ import annotations
-
 import base64
 import json
 import threading

@@ -1,7 +1,5 @@
 """Tests resolving DNS aliases, and waiting for a record to propagate to a name server."""
 
-from __future__ import annotations
-
 import socket
 import threading
 from collections.abc import Iterator

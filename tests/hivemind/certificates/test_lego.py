@@ -1,7 +1,5 @@
 """Tests DNS challenges with real servers: lego sets records in Knot, and Pebble validates them."""
 
-from __future__ import annotations
-
 import re
 import socket
 import tempfile

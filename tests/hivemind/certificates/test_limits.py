@@ -1,7 +1,5 @@
 """Tests that the certificate controller respects Let's Encrypt's rate limits during months of simulated faults."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Tests parsing and validation of uploaded PEM certificates."""
 
-from __future__ import annotations
-
 import ssl
 from typing import Any
 

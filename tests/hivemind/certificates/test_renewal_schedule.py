@@ -1,7 +1,5 @@
 """Tests when the leader orders, renews and deletes certificates, and when it warns about expiry."""
 
-from __future__ import annotations
-
 from itertools import product
 from typing import Any
 

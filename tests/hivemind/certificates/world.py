@@ -1,7 +1,5 @@
 """A leader that obtains certificates, with a replicated state of its own."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 

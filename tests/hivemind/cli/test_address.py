@@ -1,7 +1,5 @@
 """Tests the CLI commands for floating addresses."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests the CLI commands that silence alerts and send test messages to receivers."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from consensus import commands as c

@@ -1,7 +1,5 @@
 """Tests which files ``hivemind apply`` reads."""
 
-from __future__ import annotations
-
 import threading
 from functools import partial
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer

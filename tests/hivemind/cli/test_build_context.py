@@ -1,7 +1,5 @@
 """Tests which files are included in a build context."""
 
-from __future__ import annotations
-
 import errno
 import io
 import os

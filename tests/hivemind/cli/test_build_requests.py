@@ -1,7 +1,5 @@
 """Tests how the CLI sends build options, and which secret variables a standalone Dockerfile gets."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 from contextlib import ExitStack, asynccontextmanager

@@ -1,7 +1,5 @@
 """Tests reading certificate and key files in the formats of other systems."""
 
-from __future__ import annotations
-
 import codecs
 from pathlib import Path
 

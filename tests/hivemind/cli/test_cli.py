@@ -1,7 +1,5 @@
 """Tests the CLI's options, input validation and output against a mock API."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Tests the CLI commands for cloud machines and single-use join tokens."""
 
-from __future__ import annotations
-
 import subprocess
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests the ``docker run`` style flags for container settings, and the short syntax of Compose files."""
 
-from __future__ import annotations
-
 import shlex
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests saving clusters with `login` and switching between them with `context`."""
 
-from __future__ import annotations
-
 import json
 import stat
 import types

@@ -1,7 +1,5 @@
 """Tests that every API operation has a CLI command or a recorded reason to have none."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Tests that `hivemind cp` resolves paths like `docker cp`. Container files are simulated by a local directory."""
 
-from __future__ import annotations
-
 import io
 import os
 import tarfile

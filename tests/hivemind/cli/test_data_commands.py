@@ -1,7 +1,5 @@
 """Tests that destructive commands name the data and accept --yes, and that `env set` warns about likely secrets."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

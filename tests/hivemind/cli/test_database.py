@@ -1,7 +1,5 @@
 """Tests ``hivemind database`` and the database flags of apps. tests/e2e/test_postgres_manual.py uses real servers."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import time

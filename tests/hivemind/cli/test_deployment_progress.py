@@ -1,7 +1,5 @@
 """Tests how the CLI reports an automatic rollback, as with `helm upgrade --atomic`."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests the CLI's diagnostics for an app that does not start."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

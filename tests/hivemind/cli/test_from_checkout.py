@@ -1,7 +1,5 @@
 """Tests that the git stack deploy process reads only its checkout and detects the format of the files."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

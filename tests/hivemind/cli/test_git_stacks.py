@@ -1,7 +1,5 @@
 """Tests the CLI commands for git stacks, against the real API."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests kubectl's ``-o go-template`` output. The expected results come from kubectl 1.34."""
 
-from __future__ import annotations
-
 import codecs
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Tests Helm-style commands against an in-process API, with charts that need no repository."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests that commands suggested in messages exist and include the resource's namespace."""
 
-from __future__ import annotations
-
 import ast
 import re
 import shlex

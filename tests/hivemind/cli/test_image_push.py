@@ -1,7 +1,5 @@
 """Tests that `image push` uses the registry of the first server that responds."""
 
-from __future__ import annotations
-
 import socket
 import threading
 import urllib.request

@@ -1,7 +1,5 @@
 """Tests kubectl-style output formats and commands on several resource types, against an in-process API."""
 
-from __future__ import annotations
-
 import shlex
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests that the CLI pins the cluster CA at the first login and enforces the pin afterwards."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests the CLI's client for the local container engine: errors, and image tags during a push."""
 
-from __future__ import annotations
-
 import json
 import socketserver
 import threading

@@ -1,7 +1,5 @@
 """Tests that a failed command leaves the user's existing file unchanged."""
 
-from __future__ import annotations
-
 import io
 import os
 import tarfile

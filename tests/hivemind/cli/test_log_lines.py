@@ -1,7 +1,5 @@
 """Tests merging the log lines of several containers."""
 
-from __future__ import annotations
-
 from hivemind.cli.output.log_lines import LinePrefixer, LogMerger
 
 

@@ -1,7 +1,5 @@
 """Tests anonymous volumes in flags and app files, and the warning about them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click

@@ -1,7 +1,5 @@
 """Tests that commands resolve resource names in the given namespace, against an in-process API."""
 
-from __future__ import annotations
-
 import functools
 import json
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Tests CLI handling of commands and files that new users typically write."""
 
-from __future__ import annotations
-
 import json
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """Tests that the CLI fails over to another verified cluster member when its node is down."""
 
-from __future__ import annotations
-
 import socket
 from contextlib import ExitStack
 

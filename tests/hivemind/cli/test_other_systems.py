@@ -3,8 +3,6 @@
 tests/integration/test_guide_laptop.py uses it on a cluster that way.
 """
 
-from __future__ import annotations
-
 import ast
 import io
 import ntpath

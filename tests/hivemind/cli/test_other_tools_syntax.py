@@ -1,7 +1,5 @@
 """Tests that the CLI accepts commands and flags from Docker, Compose, Swarm and kubectl, against an in-process API."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Tests human-readable tables and details, wrapped to the terminal width."""
 
-from __future__ import annotations
-
 import time
 from datetime import UTC, datetime
 

@@ -1,7 +1,5 @@
 """Tests that the flags of `hivemind set` change only the specified fields."""
 
-from __future__ import annotations
-
 import shlex
 
 import click

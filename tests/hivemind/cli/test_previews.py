@@ -1,7 +1,5 @@
 """Tests the CLI commands for previews, against the real API."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus.model.preview import DEFAULT_QUOTAS, PreviewSettings

@@ -1,7 +1,5 @@
 """Tests the progress output of waiting commands without a terminal."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from typing import Any
 

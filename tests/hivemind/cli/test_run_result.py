@@ -1,7 +1,5 @@
 """Tests the CLI's result line for a pipeline run."""
 
-from __future__ import annotations
-
 import click
 import pytest
 

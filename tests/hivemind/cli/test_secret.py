@@ -1,7 +1,5 @@
 """Tests how the CLI reads and sends secret values."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

@@ -3,8 +3,6 @@
 tests/dashboard/test_single_sign_on.py uses real ones.
 """
 
-from __future__ import annotations
-
 import sys
 import webbrowser
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests reading SOPS-encrypted files. `sops_files` was written by sops 3.13.1; tests marked `sops` run that program."""
 
-from __future__ import annotations
-
 import json
 import string
 import subprocess

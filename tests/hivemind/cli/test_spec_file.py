@@ -1,7 +1,5 @@
 """Tests reading spec files in various encodings and with short syntax."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

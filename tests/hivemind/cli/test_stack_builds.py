@@ -1,7 +1,5 @@
 """Tests the image builds of `hivemind stack`."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Tests finding the files of a Compose project and copying its folders into new volumes."""
 
-from __future__ import annotations
-
 import io
 import os
 from collections.abc import AsyncIterator

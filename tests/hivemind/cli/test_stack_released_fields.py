@@ -1,7 +1,5 @@
 """Tests that `stack deploy` requests are valid for the types of the released daemon."""
 
-from __future__ import annotations
-
 import sys
 from itertools import product
 from types import ModuleType, SimpleNamespace

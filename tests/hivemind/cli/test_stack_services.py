@@ -1,7 +1,5 @@
 """Tests the selection of Compose services to deploy."""
 
-from __future__ import annotations
-
 import pytest
 
 from api.formats.compose.loader.loading import Project

@@ -1,7 +1,5 @@
 """Tests that frequent commands import few modules, because imports take longer than a request."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

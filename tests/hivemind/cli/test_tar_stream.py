@@ -1,7 +1,5 @@
 """Tests packing, renaming and unpacking the tar archives of `hivemind cp`."""
 
-from __future__ import annotations
-
 import io
 import os
 import tarfile

@@ -1,7 +1,5 @@
 """Tests that the CLI and Compose files parse tmpfs options in the same way."""
 
-from __future__ import annotations
-
 from itertools import product
 
 import click

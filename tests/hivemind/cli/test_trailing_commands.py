@@ -1,7 +1,5 @@
 """Tests that all commands with a trailing command line parse flags and ``--`` in the same way."""
 
-from __future__ import annotations
-
 import click
 import pytest
 

@@ -1,7 +1,5 @@
 """Tests that `-n` applies to an unqualified name even if another argument includes its own namespace."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from typing import Any

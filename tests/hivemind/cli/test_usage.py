@@ -1,7 +1,5 @@
 """Tests `hivemind usage` against the real API."""
 
-from __future__ import annotations
-
 import json
 
 from tests.hivemind.cli import test_git_stacks

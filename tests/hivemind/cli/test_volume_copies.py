@@ -1,7 +1,5 @@
 """Tests the CLI commands for replicated volumes, against the real API."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

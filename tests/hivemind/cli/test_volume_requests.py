@@ -1,7 +1,5 @@
 """Tests that commands that copy volume data wait for completion."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """Tests the Python client against mock servers, under trio, under asyncio and synchronously."""
 
-from __future__ import annotations
-
 import inspect
 import json
 import re

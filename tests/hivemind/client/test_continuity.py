@@ -1,7 +1,5 @@
 """Tests that clients prefer an up-to-date node, and that CLI clients wait through outages."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests the client's retry policy: when to retry, on which server, and after what delay."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

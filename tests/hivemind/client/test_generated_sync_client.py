@@ -1,7 +1,5 @@
 """Tests that the synchronous client matches the code generated from the async client."""
 
-from __future__ import annotations
-
 import ast
 
 import pytest

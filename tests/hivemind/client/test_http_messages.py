@@ -1,7 +1,5 @@
 """Tests that the client's HTTP encoding and parsing match h11, which httpx uses."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from itertools import repeat

@@ -1,7 +1,5 @@
 """Tests how the client sends the namespace of a request."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that clients with a pinned CA send requests only to the cluster's nodes, and only over TLS."""
 
-from __future__ import annotations
-
 import ssl
 import time
 from collections.abc import Callable, Sequence

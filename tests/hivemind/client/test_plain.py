@@ -1,7 +1,5 @@
 """Tests that the lightweight CLI client sends the same requests and parses the same responses as `Client`."""
 
-from __future__ import annotations
-
 import gzip
 import re
 import socket

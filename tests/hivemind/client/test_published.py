@@ -1,7 +1,5 @@
 """Tests that programs written for the released client run unchanged."""
 
-from __future__ import annotations
-
 import importlib
 import inspect
 from collections.abc import Callable

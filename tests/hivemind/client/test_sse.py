@@ -1,7 +1,5 @@
 """Tests parsing the subset of Server-Sent Events (WHATWG HTML, 9.2.6) that the server sends."""
 
-from __future__ import annotations
-
 from hivemind.client.sse import ClientEvent, Lines
 
 

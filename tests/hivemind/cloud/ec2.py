@@ -1,7 +1,5 @@
 """moto's EC2 with one image, that of Debian, and few types: those of moto take many seconds to load and to list."""
 
-from __future__ import annotations
-
 import json
 import logging
 import os

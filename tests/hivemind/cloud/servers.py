@@ -1,7 +1,5 @@
 """Servers of providers that answer without a socket, and record the requests."""
 
-from __future__ import annotations
-
 import json
 import random
 import re

@@ -1,7 +1,5 @@
 """Tests the EC2 driver against moto. moto ignores ClientToken and accepts wrong types, so requests are checked too."""
 
-from __future__ import annotations
-
 import base64
 import gzip
 import random

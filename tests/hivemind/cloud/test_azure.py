@@ -1,7 +1,5 @@
 """Tests the Azure driver against responses based on the Resource Manager reference."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

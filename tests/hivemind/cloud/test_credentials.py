@@ -1,7 +1,5 @@
 """Tests cloud credentials from secrets and from the machine's instance role."""
 
-from __future__ import annotations
-
 import json
 import random
 import re

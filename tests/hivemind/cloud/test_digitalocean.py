@@ -3,8 +3,6 @@
 Requests and responses must match the schemas of its OpenAPI document (Apache License 2.0), in digitalocean.json.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import time

@@ -1,7 +1,5 @@
 """Tests behaviour common to all cloud drivers with a JSON API. test_aws.py covers the same for EC2."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

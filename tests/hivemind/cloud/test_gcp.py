@@ -1,7 +1,5 @@
 """Tests the Google Cloud driver against responses based on the Compute Engine REST API reference."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import AsyncIterator, Sequence

@@ -1,7 +1,5 @@
 """Tests the Hetzner driver against responses modelled on Hetzner's own clients, hcloud-python and hcloud-go."""
 
-from __future__ import annotations
-
 import json
 import re
 import time

@@ -1,7 +1,5 @@
 """Tests reading AWS and Azure price lists, against responses based on their API documentation."""
 
-from __future__ import annotations
-
 import json
 import random
 from collections.abc import AsyncIterator, Mapping

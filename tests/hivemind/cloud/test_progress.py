@@ -1,7 +1,5 @@
 """Tests that a new machine's setup script reports its progress and advertises a reachable address."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

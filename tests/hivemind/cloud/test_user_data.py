@@ -1,7 +1,5 @@
 """Tests that cloud-init user data is valid and that its script installs from a reachable node."""
 
-from __future__ import annotations
-
 import base64
 import gzip
 import subprocess

@@ -1,7 +1,5 @@
 """Tests resetting client connections to a replaced volume writer and to replicas that lose their network."""
 
-from __future__ import annotations
-
 from ipaddress import ip_address
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the file of known peer addresses, which nodes use when all of them start at once."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import trio

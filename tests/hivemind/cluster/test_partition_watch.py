@@ -1,7 +1,5 @@
 """Tests when a partial network partition triggers a leadership transfer."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

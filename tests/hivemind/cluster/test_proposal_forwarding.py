@@ -1,7 +1,5 @@
 """Tests forwarding proposals to the leader, and classifying failures as definite or ambiguous."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the routing state of a node, with and without a leader."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Tests that the state check trusts the majority of voters, and the leader in a tie."""
 
-from __future__ import annotations
-
 import pytest
 
 from hivemind.cluster.state_check import find_diverged_nodes

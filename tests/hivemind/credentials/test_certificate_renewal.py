@@ -1,7 +1,5 @@
 """Tests the automatic renewal of node certificates."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

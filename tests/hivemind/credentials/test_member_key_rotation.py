@@ -1,7 +1,5 @@
 """Tests that a rotated member key reaches all nodes and decrypts everything that the old key encrypted."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests that volume passwords stored in plain text by earlier versions are encrypted after the upgrade."""
 
-from __future__ import annotations
-
 import trio
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Tests `admin reset-password` without a real cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any
 

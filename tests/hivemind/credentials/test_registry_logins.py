@@ -1,7 +1,5 @@
 """Tests registry credentials from credential helpers, using scripts as fake helpers."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

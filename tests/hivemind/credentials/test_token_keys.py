@@ -1,7 +1,5 @@
 """Tests that the leader rotates an old token signing key once, and that existing tokens stay valid."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

@@ -1,7 +1,5 @@
 """Tests that bundled JavaScript modules behave like separately loaded ones."""
 
-from __future__ import annotations
-
 import pytest
 
 from hivemind.dashboard.bundler import bundle_modules

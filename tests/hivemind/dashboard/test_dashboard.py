@@ -1,7 +1,5 @@
 """Tests that the dashboard's static files are consistent and refer only to existing assets and endpoints."""
 
-from __future__ import annotations
-
 import posixpath
 import re
 from urllib.parse import urlsplit

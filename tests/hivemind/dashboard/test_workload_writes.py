@@ -2,8 +2,6 @@
 specs.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Containers on an engine whose logs grow while they are read."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 

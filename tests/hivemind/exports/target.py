@@ -1,7 +1,5 @@
 """An HTTP server that takes logs as Elasticsearch does, and fails as told."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Tests that audit records are exported exactly once, also across leader changes."""
 
-from __future__ import annotations
-
 import json
 import random
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Tests log delivery to an unreachable or slow target, under virtual time."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests log export end to end, against a real HTTP server."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import AsyncIterator
 from pathlib import Path

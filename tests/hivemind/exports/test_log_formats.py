@@ -1,7 +1,5 @@
 """Tests the request bodies of log exports for Elasticsearch, Loki, OTLP and syslog."""
 
-from __future__ import annotations
-
 import json
 import math
 

@@ -1,7 +1,5 @@
 """Tests that reading a log in chunks from any position returns each line once."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Tests the dedicated metrics port, with a real socket."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 import httpx2

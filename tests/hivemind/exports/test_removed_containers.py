@@ -1,7 +1,5 @@
 """Tests that a container's log is exported completely even if the container is removed while the target is slow."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

@@ -4,8 +4,6 @@ Sources: OTLP/HTTP's "Failures"; the Collector's `receiver/otlpreceiver/internal
 `pkg/distributor` and `pkg/ingester/stream.go`; elastic/integrations#11768, elastic/elasticsearch#53013.
 """
 
-from __future__ import annotations
-
 import json
 import random
 from collections import Counter

@@ -1,7 +1,5 @@
 """Tests that log lines count as sent to syslog only once the server's machine has received them."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 from collections.abc import AsyncIterator

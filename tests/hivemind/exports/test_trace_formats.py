@@ -1,7 +1,5 @@
 """Tests span encoding against the schemas of the trace formats."""
 
-from __future__ import annotations
-
 import io
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that a request and the containers that it starts form one trace."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that machines with the same settings bootstrap exactly one cluster, in any order of starts and crashes."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

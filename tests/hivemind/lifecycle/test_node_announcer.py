@@ -1,7 +1,5 @@
 """Tests what a daemon announces about its node, and when."""
 
-from __future__ import annotations
-
 import random
 from types import SimpleNamespace
 

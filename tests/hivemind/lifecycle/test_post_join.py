@@ -1,7 +1,5 @@
 """Tests the file that records a new node's pending post-join steps."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

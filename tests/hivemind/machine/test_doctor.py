@@ -1,7 +1,5 @@
 """Tests `hivemind doctor` on the local machine, with temporary ports."""
 
-from __future__ import annotations
-
 import json
 import os
 import socket

@@ -1,7 +1,5 @@
 """Tests the findings that `hivemind doctor` derives from its measurements."""
 
-from __future__ import annotations
-
 import pytest
 
 from hivemind.machine import doctor_findings

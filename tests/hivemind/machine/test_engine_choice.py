@@ -1,7 +1,5 @@
 """Tests that the systemd service starts the container engine and never silently falls back to the process engine."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

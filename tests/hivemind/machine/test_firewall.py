@@ -9,8 +9,6 @@ The files in `rulesets` are what firewalld 1.3.3 and ufw 0.36.2 of Debian 12 hav
   `allow 80,443/tcp`, `limit 2222/tcp` and `deny 8080/tcp`.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import re

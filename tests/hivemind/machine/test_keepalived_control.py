@@ -1,7 +1,5 @@
 """Tests how commands outside the daemon locate its keepalived."""
 
-from __future__ import annotations
-
 import pytest
 
 from hivemind.config import default_data_dir

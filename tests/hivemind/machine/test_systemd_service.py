@@ -1,7 +1,5 @@
 """Tests the systemd unit and the daemon's notifications to systemd."""
 
-from __future__ import annotations
-
 import shutil
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """Tests that any path is quoted as a single argument in the systemd unit's command."""
 
-from __future__ import annotations
-
 import subprocess
 import tempfile
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Follows the checklists of extending.md in a copy of the repository, as their reader does."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from itertools import pairwise

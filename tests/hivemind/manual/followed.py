@@ -3,8 +3,6 @@
 `test_commands.py` checks that each part with commands is in one group.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from pathlib import Path

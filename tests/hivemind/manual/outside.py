@@ -6,8 +6,6 @@
 Daemons trust them if SSL_CERT_FILE is `certificate` in `folder`.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import logging

@@ -1,7 +1,5 @@
 """Which commands the pages name, and whether the command line accepts them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from functools import cache

@@ -4,8 +4,6 @@ A long page has sections whose examples need a different cluster, or reuse the s
 topic that redirects to it. The text before a page's first such section is a part, too.
 """
 
-from __future__ import annotations
-
 import atexit
 import os
 import shutil

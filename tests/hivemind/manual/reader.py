@@ -1,7 +1,5 @@
 """A reader follows a page of the manual: types its commands one after the other, and compares what they print."""
 
-from __future__ import annotations
-
 import os
 import re
 import select

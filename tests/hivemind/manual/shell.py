@@ -1,7 +1,5 @@
 """The commands in the pages: in blocks of the language `console`, and in the text as `code`."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """The checklists of extending.md for a resource type and a field lead to working code that passes the checks."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

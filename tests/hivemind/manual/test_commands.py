@@ -1,7 +1,5 @@
 """Commands in the pages exist, with their flags."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import subprocess

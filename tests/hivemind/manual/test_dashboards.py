@@ -1,7 +1,5 @@
 """The dashboards for Grafana, read and written by Grafana's own library."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """Files in the pages are accepted by the commands that read them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The messages in the manual are those of the program."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 from collections.abc import Iterator

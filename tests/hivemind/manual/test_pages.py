@@ -1,7 +1,5 @@
 """The pages lead to each other, and the lists of pages are complete."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

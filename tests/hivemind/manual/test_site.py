@@ -1,7 +1,5 @@
 """The manual at ``/docs``: its addresses lead to files that it serves, and its policy forbids nothing that it needs."""
 
-from __future__ import annotations
-
 import json
 import re
 from urllib.parse import urljoin

@@ -1,7 +1,5 @@
 """``hivemind help``: topics and commands."""
 
-from __future__ import annotations
-
 import pytest
 from click.testing import CliRunner
 

@@ -1,7 +1,5 @@
 """Tests that a daemon imports optional features and their libraries on first use."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

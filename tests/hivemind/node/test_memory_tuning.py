@@ -1,7 +1,5 @@
 """Tests the garbage collector settings, each in a separate process because they are global."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

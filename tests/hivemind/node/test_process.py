@@ -1,7 +1,5 @@
 """Tests the daemon's startup preconditions."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

@@ -1,7 +1,5 @@
 """Tests the DNS resolver's counters in Prometheus format."""
 
-from __future__ import annotations
-
 from hivemind.observability.dns_metrics import make_dns_metrics_source
 from hivemind.observability.metrics import MetricsRegistry
 from runtime.network.dns.server import DnsCounters

@@ -1,7 +1,5 @@
 """Tests the metrics about observability exports."""
 
-from __future__ import annotations
-
 from api.interfaces.exports import ExportStatus
 from hivemind.observability.export_metrics import make_export_metrics_source
 from hivemind.observability.metrics import MetricsRegistry

@@ -1,7 +1,5 @@
 """Tests the daemon's own logging: level changes, write failures and formatting."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

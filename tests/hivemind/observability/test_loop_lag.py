@@ -1,7 +1,5 @@
 """Tests the measurement of event loop lag."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

@@ -1,7 +1,5 @@
 """A cluster of the leader's planners, and nodes that report host paths and start containers at once."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from consensus import commands as c

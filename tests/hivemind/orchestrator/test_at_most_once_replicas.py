@@ -1,7 +1,5 @@
 """Tests that a replica of an at-most-once app (`keep_lost`) ends before its successor starts."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

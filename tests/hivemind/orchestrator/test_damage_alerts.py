@@ -1,7 +1,5 @@
 """Tests that the alert about a damaged volume replica stays active after the repair, so that receivers get it."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 from consensus.commands import RaiseAlert, ResolveAlert

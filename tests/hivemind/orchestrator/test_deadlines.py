@@ -1,7 +1,5 @@
 """Tests what postpones a rollout's deadline, and that only a running migration postpones it indefinitely."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Tests rollouts that tolerate failing replicas up to `max_failure_ratio`."""
 
-from __future__ import annotations
-
 import pytest
 
 from consensus import commands as c

@@ -1,7 +1,5 @@
 """Tests updates in a cluster without capacity for an additional replica."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

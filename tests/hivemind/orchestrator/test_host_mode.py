@@ -1,7 +1,5 @@
 """Tests that replicas with a `host` mode port stay on their nodes, because clients reach them only there."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

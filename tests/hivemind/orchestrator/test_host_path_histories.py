@@ -1,7 +1,5 @@
 """Tests seeded random histories of services with host paths, against a model in which each node has its own disk."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that a service stays on the node with its host path's files, except in a failover, which raises an alert."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

@@ -1,7 +1,5 @@
 """Tests that moving a host path moves the apps that use it in all stacks, or reports those that cannot move."""
 
-from __future__ import annotations
-
 import pytest
 
 from consensus import commands as c

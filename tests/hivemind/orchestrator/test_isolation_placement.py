@@ -1,7 +1,5 @@
 """Tests that workloads that require network isolation are not placed on nodes that cannot enforce it."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

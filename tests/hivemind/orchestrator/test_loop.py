@@ -1,7 +1,5 @@
 """Tests that the orchestrator loop acts only on an up-to-date leader and retries failed steps."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 

@@ -1,7 +1,5 @@
 """Tests host network replicas: two with the same port never share a node, and updates need no spare node."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

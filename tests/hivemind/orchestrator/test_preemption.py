@@ -1,7 +1,5 @@
 """Tests the messages, events and alerts of preemption."""
 
-from __future__ import annotations
-
 import pytest
 
 from consensus import commands as c

@@ -1,7 +1,5 @@
 """Tests that each reconciler stage tracks state changes independently of the others."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import pytest

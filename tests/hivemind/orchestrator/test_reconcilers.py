@@ -1,7 +1,5 @@
 """Tests single steps of the reconcilers, and their idempotence on random states."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Sequence
 

@@ -1,7 +1,5 @@
 """Tests per-replica volumes, which a successor in the same slot reuses."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from consensus import commands as c

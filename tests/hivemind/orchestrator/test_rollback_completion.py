@@ -1,7 +1,5 @@
 """Tests when a rollback counts as complete."""
 
-from __future__ import annotations
-
 from consensus import commands as c
 from consensus.model.deployment import Change, DeploymentAction
 from consensus.model.task import TaskState, TaskStatus

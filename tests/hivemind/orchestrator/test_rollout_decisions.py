@@ -1,7 +1,5 @@
 """Tests the leader's rollout decisions and their timing."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that apps that share an image tag get its new image together, regardless of when each was last checked."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests the placement and preemption of tenants' containers."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

@@ -4,8 +4,6 @@ The fault was found with PostgreSQL, updated while clients wrote: the new server
 acknowledged row was left.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Fixtures: a cluster's CA, and channels on loopback that are closed after each test."""
 
-from __future__ import annotations
-
 import random
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable

@@ -1,7 +1,5 @@
 """Tests the cluster CA, join tokens and node identities."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import stat

@@ -1,7 +1,5 @@
 """Tests dead peer detection: a paused reader stays connected, and a powered-off machine is detected."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

@@ -1,7 +1,5 @@
 """Tests the pure parts of the peer channel: frames, messages, the hello exchange and admission."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Tests that many simultaneous TLS handshakes do not hold up the event loop."""
 
-from __future__ import annotations
-
 import itertools
 import ssl
 

@@ -1,7 +1,5 @@
 """Tests that invalid peer input uses limited memory, and neither stops the listener nor affects other peers."""
 
-from __future__ import annotations
-
 import errno
 import os
 import ssl

@@ -1,7 +1,5 @@
 """Tests joining a cluster without a certificate."""
 
-from __future__ import annotations
-
 import ssl
 import time
 from functools import partial

@@ -1,7 +1,5 @@
 """Tests the check whether a node with an identity belongs to the cluster that it is configured to join."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests typed calls over a real peer channel: local and remote calls, errors, and a lagging replica."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

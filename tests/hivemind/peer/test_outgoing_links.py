@@ -1,7 +1,5 @@
 """Tests outgoing peer links: alternating `up` and `down` events, bounded queues, and peers that disappear or stall."""
 
-from __future__ import annotations
-
 import random
 import time
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Tests calls to a peer in a separate process across kill -9, restart, SIGSTOP and SIGCONT."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

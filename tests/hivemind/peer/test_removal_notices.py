@@ -1,7 +1,5 @@
 """Tests that a node considers itself removed only while all members refuse it."""
 
-from __future__ import annotations
-
 from hivemind.peer.removal_notices import RemovalRejectionTracker
 
 

@@ -1,7 +1,5 @@
 """Tests that a resumable call survives a connection reset at any step, runs at most once, and ends with its caller."""
 
-from __future__ import annotations
-
 import socket
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Tests RPC calls between peer channels over mutual TLS."""
 
-from __future__ import annotations
-
 import time
 from contextlib import nullcontext
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests local and remote peer streams: both directions, backpressure, half-close and errors."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 from typing import Any

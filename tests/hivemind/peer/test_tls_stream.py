@@ -1,7 +1,5 @@
 """Tests that the TLS stream sends data promptly and in order, also with a full kernel buffer, and closes correctly."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import AsyncIterator
 from typing import Any

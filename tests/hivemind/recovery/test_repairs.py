@@ -1,7 +1,5 @@
 """Tests offline repairs, and the other `admin` commands on a log with an entry that cannot be applied."""
 
-from __future__ import annotations
-
 import errno
 import json
 import shutil

@@ -1,7 +1,5 @@
 """Tests creating a new cluster from a state backup."""
 
-from __future__ import annotations
-
 import errno
 import shlex
 from pathlib import Path

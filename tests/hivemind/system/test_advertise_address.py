@@ -1,7 +1,5 @@
 """Tests advertise address detection without a default route, and when the network starts after the daemon."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

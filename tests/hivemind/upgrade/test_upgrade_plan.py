@@ -1,7 +1,5 @@
 """Tests how an upgrade selects the newest version and handles each kind of node."""
 
-from __future__ import annotations
-
 import itertools
 from typing import Any
 

@@ -3,8 +3,6 @@
 All run in one event loop: the thread enters a task's namespace before each of the task's steps.
 """
 
-from __future__ import annotations
-
 import contextvars
 import ctypes
 import itertools

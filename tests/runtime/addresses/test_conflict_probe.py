@@ -1,7 +1,5 @@
 """Tests IP address conflict detection, on a link to a second real network namespace."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 

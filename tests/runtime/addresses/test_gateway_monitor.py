@@ -1,7 +1,5 @@
 """Tests the gateway monitor, with the loopback interface as a router that always responds."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests floating addresses with the real keepalived, on a LAN of network namespaces."""
 
-from __future__ import annotations
-
 import os
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Tests the choice of VRRP interface, source address and peers, and the ordering of priorities."""
 
-from __future__ import annotations
-
 import ipaddress
 import itertools
 

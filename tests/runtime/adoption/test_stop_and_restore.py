@@ -1,7 +1,5 @@
 """Tests restoring a compose project in dependency order, where one container's failure stops no other."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Tests the volume scan that detects changes and SQLite databases during a backup."""
 
-from __future__ import annotations
-
 import os
 import sqlite3
 from contextlib import closing

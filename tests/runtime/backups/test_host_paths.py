@@ -1,7 +1,5 @@
 """Tests backup access to host paths: no untrusted symlink is followed, and an interrupted swap loses no file."""
 
-from __future__ import annotations
-
 import errno
 import itertools
 import os

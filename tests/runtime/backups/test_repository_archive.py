@@ -1,7 +1,5 @@
 """Tests the WAL archive in a backup repository: base backups, retention and replay."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

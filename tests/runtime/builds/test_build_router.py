@@ -1,7 +1,5 @@
 """Tests forwarding a build to another node: the context upload and the events that the client receives."""
 
-from __future__ import annotations
-
 import io
 import tarfile
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Tests parsing of base images from a Dockerfile."""
 
-from __future__ import annotations
-
 import pytest
 
 from runtime.builds.dockerfile_parser import explain_forbidden_dockerfile, find_base_platforms, list_base_images

@@ -1,7 +1,5 @@
 """Tests that a build temporarily retags its namespace's base image without affecting other namespaces."""
 
-from __future__ import annotations
-
 import secrets
 import shutil
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Tests the memory, time and disk limits of builds, on a real engine."""
 
-from __future__ import annotations
-
 import io
 import secrets
 import tarfile

@@ -1,7 +1,5 @@
 """Tests the choice of the build node, depending on the namespace's tenant."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

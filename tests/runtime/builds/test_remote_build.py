@@ -1,7 +1,5 @@
 """Tests the transfer of build contexts and events for local and remote builds."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

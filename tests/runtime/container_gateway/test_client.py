@@ -1,7 +1,5 @@
 """Tests requests for a container's logs, statistics and health, from its own node and from another."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 

@@ -1,7 +1,5 @@
 """Tests interactive exec and port forwarding to containers on another node."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 

@@ -1,7 +1,5 @@
 """Tests file transfers to and from containers on another node."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 

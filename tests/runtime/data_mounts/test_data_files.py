@@ -1,7 +1,5 @@
 """Tests the files of secrets and configs, with a real tmpfs and without one."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

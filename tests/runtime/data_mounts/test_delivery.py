@@ -1,7 +1,5 @@
 """Tests the delivery of secrets and configs to containers of real engines."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that the secrets folder gets an SELinux label that containers may read."""
 
-from __future__ import annotations
-
 import ctypes
 import errno
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Tests the on-disk copies of writable config files."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests which segment files the chunks of a chain make."""
 
-from __future__ import annotations
-
 from runtime.databases.wal_catalog import Chunk, History
 from runtime.databases.wal_segments import SegmentLayout
 

@@ -1,7 +1,5 @@
 """Tests the functions of workbench.sh against real PostgreSQL servers, outside containers."""
 
-from __future__ import annotations
-
 import os
 import pwd
 import shutil

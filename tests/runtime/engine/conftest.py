@@ -3,8 +3,6 @@
 The Docker engine is at $HIVEMIND_TEST_DOCKER_HOST, which scripts/test --full sets; no other engine is ever touched.
 """
 
-from __future__ import annotations
-
 import importlib.util
 import random
 from collections.abc import AsyncIterator, Callable

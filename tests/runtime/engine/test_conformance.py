@@ -1,7 +1,5 @@
 """Tests that every engine fulfils the contract of `runtime.engine.base.Engine`."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Tests copying files into and out of containers."""
 
-from __future__ import annotations
-
 import io
 import tarfile
 from collections.abc import AsyncIterator

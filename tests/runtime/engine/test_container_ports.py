@@ -1,7 +1,5 @@
 """Tests connections to container ports, as used by `hivemind port-forward`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

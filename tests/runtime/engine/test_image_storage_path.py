@@ -1,7 +1,5 @@
 """Tests locating an engine's image directory, and monitoring its disk."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

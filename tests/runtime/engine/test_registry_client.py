@@ -1,7 +1,5 @@
 """Tests the registry client against Debian's registry server, fakes of hosted registries, and faulty responses."""
 
-from __future__ import annotations
-
 import ssl
 from contextlib import suppress
 from itertools import count, product

@@ -1,7 +1,5 @@
 """Tests the selection of registry credentials for an image, and the errors for missing or wrong ones."""
 
-from __future__ import annotations
-
 import pytest
 
 from runtime.engine.registry_login import (

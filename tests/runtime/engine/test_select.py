@@ -1,7 +1,5 @@
 """Tests the selection of a node's engine."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests container settings on real engines."""
 
-from __future__ import annotations
-
 import os
 from typing import Any
 

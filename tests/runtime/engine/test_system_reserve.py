@@ -1,7 +1,5 @@
 """Tests the system reserve on fake cgroup v1 and v2 trees. tests/e2e/test_reserve.py uses a real kernel."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests permissions of volumes and their directories, set directly and through the engine."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Any

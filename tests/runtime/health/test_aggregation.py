@@ -1,7 +1,5 @@
 """Tests the aggregation of liveness, readiness and startup checks into container health, as in Kubernetes."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests which inferred ports a container must open before it is ready, and when that wait ends."""
 
-from __future__ import annotations
-
 import shlex
 from functools import partial
 

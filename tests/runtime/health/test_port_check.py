@@ -1,7 +1,5 @@
 """Tests the listening port check for replicas without a health check, including real sockets."""
 
-from __future__ import annotations
-
 import os
 import socket
 from ipaddress import ip_address

@@ -1,7 +1,5 @@
 """Tests the PostgreSQL readiness ping against a real server."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

@@ -1,7 +1,5 @@
 """Tests health probe planning, and probes over real sockets."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Tests health tracking with Docker's HEALTHCHECK semantics (Dockerfile reference) and load balancer thresholds."""
 
-from __future__ import annotations
-
 import pytest
 
 from consensus.model.task import Health

@@ -1,7 +1,5 @@
 """Tests which unused images are garbage collected, and in which order."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests image pulls with credentials, on an engine that rejects some of them."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 import trio.testing

@@ -1,7 +1,5 @@
 """Tests the estimate of space freed by removing images with shared layers, against a simple model."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Tests that followed logs are buffered for a reader that is slower than the writer."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Sequence
 
 import pytest

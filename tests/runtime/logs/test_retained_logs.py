@@ -1,7 +1,5 @@
 """Tests that container logs stay readable after the container is removed."""
 
-from __future__ import annotations
-
 import gzip
 import os
 import shutil

@@ -1,7 +1,5 @@
 """A fixture for tests that change the kernel's rules or links."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A cluster of two nodes in the overlay, whose replicas go through their states as a test says."""
 
-from __future__ import annotations
-
 from itertools import count
 
 from msgspec.structs import replace

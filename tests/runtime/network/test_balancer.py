@@ -1,7 +1,5 @@
 """Tests load balancing strategies, weights, session affinity, locality and circuit breaking."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 

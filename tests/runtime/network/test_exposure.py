@@ -1,7 +1,5 @@
 """Tests where published ports are reachable: `host` mode only on replicas' nodes, and over IPv6 by default."""
 
-from __future__ import annotations
-
 import errno
 import socket
 from ipaddress import ip_address

@@ -1,7 +1,5 @@
 """Tests listening sockets for floating addresses, without configuring an interface or sending packets."""
 
-from __future__ import annotations
-
 import errno
 import socket
 

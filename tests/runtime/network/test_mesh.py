@@ -1,7 +1,5 @@
 """Tests the routing mesh of two nodes with real loopback sockets and one shared State."""
 
-from __future__ import annotations
-
 import random
 import socket
 import struct

@@ -1,7 +1,5 @@
 """Tests network policy checks for proxied connections, with Kubernetes semantics."""
 
-from __future__ import annotations
-
 from ipaddress import ip_address, ip_network
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests the node condition that reports published ports that cannot be opened."""
 
-from __future__ import annotations
-
 import errno
 
 from consensus.model.node import ConditionKind, NodeCondition

@@ -1,7 +1,5 @@
 """Tests port groups, which route like single ports at a cost independent of their size."""
 
-from __future__ import annotations
-
 import errno
 import socket
 from unittest.mock import patch

@@ -1,7 +1,5 @@
 """Tests with the real kernel that the daemon's listeners serve only clients that DOCKER-USER lets pass."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 from collections.abc import Iterator

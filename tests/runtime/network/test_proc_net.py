@@ -1,7 +1,5 @@
 """Tests detection of ports in use, with samples of /proc/net and with real sockets."""
 
-from __future__ import annotations
-
 import socket
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests the backends and weights of each frontend, and incremental updates of the route table."""
 
-from __future__ import annotations
-
 import random
 
 from msgspec.structs import replace

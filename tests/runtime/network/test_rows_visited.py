@@ -1,7 +1,5 @@
 """Tests that updating packet rules and DNS for a container start reads no more rows in a larger cluster."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus import commands as c

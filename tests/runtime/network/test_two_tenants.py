@@ -6,8 +6,6 @@ pass the real kernel, as UDP and TCP over IPv4 and IPv6.
 `tests/runtime/test_two_tenants.py` for what the engine gets.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections import Counter, defaultdict
 from contextlib import ExitStack

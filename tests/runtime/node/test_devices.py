@@ -1,7 +1,5 @@
 """Tests device discovery from CDI files, and device requests to Docker."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the thresholds and messages for full and recovered disks."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

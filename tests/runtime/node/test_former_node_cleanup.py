@@ -1,7 +1,5 @@
 """Tests cleanup of containers that a machine's former nodes left on its engine."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 import trio.testing

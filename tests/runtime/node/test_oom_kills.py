@@ -1,7 +1,5 @@
 """Tests detection of node-wide OOM kills. `tests/e2e` has real ones, for the machine's cgroup version."""
 
-from __future__ import annotations
-
 import os
 import time
 from contextlib import closing

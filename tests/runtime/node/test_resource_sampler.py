@@ -1,7 +1,5 @@
 """Tests that node metrics are encoded compactly and invalid ones are ignored."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the clock synchronisation check, which the daemon calls repeatedly."""
 
-from __future__ import annotations
-
 import ctypes
 
 from runtime.node.time_service import is_clock_synchronised

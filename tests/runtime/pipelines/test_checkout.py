@@ -1,7 +1,5 @@
 """Tests checkouts from a git repository served over HTTPS on loopback."""
 
-from __future__ import annotations
-
 import base64
 from ipaddress import ip_network
 from pathlib import Path

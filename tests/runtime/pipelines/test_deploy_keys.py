@@ -1,7 +1,5 @@
 """Tests deploy keys and repositories over SSH. The soak tests use a real ssh and a real Gitea."""
 
-from __future__ import annotations
-
 import subprocess
 from ipaddress import ip_network
 from itertools import count

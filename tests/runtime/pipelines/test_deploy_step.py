@@ -1,7 +1,5 @@
 """Tests when the deploy step of a pipeline run starts."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

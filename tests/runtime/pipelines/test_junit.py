@@ -1,7 +1,5 @@
 """Tests parsing of JUnit reports from test runners."""
 
-from __future__ import annotations
-
 import pytest
 
 from consensus.model.pipeline_run import CaseCounts

@@ -1,7 +1,5 @@
 """Tests pipeline run logs: complete lines tagged with their step, also for clients that read an earlier log."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from runtime.pipelines.logs import RunLogs

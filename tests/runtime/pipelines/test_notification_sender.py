@@ -3,8 +3,6 @@
 Sources: those of `poster`; VirtusLab/git-machete#1212 for moved projects; the answers of Gitea 1.25.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager

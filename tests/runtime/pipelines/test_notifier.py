@@ -1,7 +1,5 @@
 """Tests pipeline run notifications, against fake servers that follow their API documentation."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from ipaddress import ip_network

@@ -1,7 +1,5 @@
 """Tests which node polls for new commits, and when a new commit starts a run."""
 
-from __future__ import annotations
-
 from ipaddress import ip_network
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Tests the cleanup after pipeline runs on their node."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Tests submodule and Git LFS checkouts against git, and the checks of URLs that a repository names."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from ipaddress import ip_network

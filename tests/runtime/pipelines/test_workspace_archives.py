@@ -1,7 +1,5 @@
 """Tests pipeline workspace archives: the files sent to the builder, and symlink safety."""
 
-from __future__ import annotations
-
 import tarfile
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests querying and truncating the proxy's access log."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests route options as clients and replicas observe them, with one real HAProxy."""
 
-from __future__ import annotations
-
 import json
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """Tests generation of the HAProxy configuration, including escaping of user input."""
 
-from __future__ import annotations
-
 import subprocess
 from contextlib import suppress
 from pathlib import Path

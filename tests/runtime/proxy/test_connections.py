@@ -1,7 +1,5 @@
 """Tests connection draining while routes change and replicas stop, with the real HAProxy on two nodes."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from functools import partial
 

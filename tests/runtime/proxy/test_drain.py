@@ -1,7 +1,5 @@
 """Tests connection draining before a replica stops, under simulated time."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the proxy driver with the real HAProxy, on two local nodes that share a State."""
 
-from __future__ import annotations
-
 import os
 import random
 import shutil

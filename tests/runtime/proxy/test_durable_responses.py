@@ -1,7 +1,5 @@
 """Tests durable routes with the real HAProxy, with the app and the replication simulated."""
 
-from __future__ import annotations
-
 import math
 import random
 import re

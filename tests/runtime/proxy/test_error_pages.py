@@ -1,7 +1,5 @@
 """Tests error pages, compression, HSTS and an upstream proxy, with the real HAProxy."""
 
-from __future__ import annotations
-
 from http.server import BaseHTTPRequestHandler
 
 import httpx2

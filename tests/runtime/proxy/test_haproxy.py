@@ -1,7 +1,5 @@
 """Tests starting and reloading HAProxy, in the installed version and in Debian's newest."""
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """Tests HTTP/2 uploads and streams that the replica ends first, with each HAProxy version."""
 
-from __future__ import annotations
-
 import os
 import socket
 import socketserver

@@ -1,7 +1,5 @@
 """Tests updates of HAProxy's backend servers at runtime."""
 
-from __future__ import annotations
-
 from runtime.proxy.config import Server
 from runtime.proxy.live_servers import LiveServers
 

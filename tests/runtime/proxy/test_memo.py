@@ -1,7 +1,5 @@
 """Tests that caching of compiled routes does not change the generated configuration."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests large headers, forwarded headers and truncated responses. The soak test compares with the real Traefik."""
 
-from __future__ import annotations
-
 import json
 import os
 import queue

@@ -1,7 +1,5 @@
 """Tests the check that the proxy's listening ports are free."""
 
-from __future__ import annotations
-
 import socket
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that the real HAProxy holds requests while their app is temporarily unavailable."""
 
-from __future__ import annotations
-
 import re
 import socket
 import struct

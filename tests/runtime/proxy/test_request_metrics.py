@@ -1,7 +1,5 @@
 """Tests per-app request metrics, summed across HAProxy workers."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

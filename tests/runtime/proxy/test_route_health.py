@@ -1,7 +1,5 @@
 """Tests detection of persistently failing routes, over simulated hours of traffic."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

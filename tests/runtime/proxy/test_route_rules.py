@@ -1,7 +1,5 @@
 """Tests route headers, CORS, rate limits, redirects and rewrites, with the real HAProxy."""
 
-from __future__ import annotations
-
 import http.client
 import json
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Tests which replicas are the backends of each route."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

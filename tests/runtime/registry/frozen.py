@@ -1,7 +1,5 @@
 """A node that was frozen in the middle of a blob, as a paused machine is: the kernel keeps its connections."""
 
-from __future__ import annotations
-
 import os
 import socket
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """The registries of several nodes in one process, without engines."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import AsyncIterator, Sequence

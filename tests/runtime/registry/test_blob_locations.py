@@ -1,7 +1,5 @@
 """Tests the index of which nodes hold each blob, as images are pushed and deleted."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from consensus.model.cluster_image import ClusterImage, ImageVersion

@@ -1,7 +1,5 @@
 """Tests reading blobs from other nodes that may fail mid-transfer."""
 
-from __future__ import annotations
-
 import os
 import socket
 from functools import partial

@@ -1,7 +1,5 @@
 """Tests the on-disk blob store of a node."""
 
-from __future__ import annotations
-
 import os
 import threading
 from contextlib import nullcontext

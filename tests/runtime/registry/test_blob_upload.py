@@ -1,7 +1,5 @@
 """Tests that a blob upload is written to two nodes as it arrives."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import AsyncIterator
 from functools import partial

@@ -1,7 +1,5 @@
 """Tests in-place decoding of chunked request bodies."""
 
-from __future__ import annotations
-
 import psutil
 import pytest
 from hypothesis import given, settings

@@ -1,7 +1,5 @@
 """Tests what a namespace may push to and read from the registry, on three nodes without engines."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import AsyncIterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests the registry's distribution API: abandoned uploads, and requests for objects other than images."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Tests the registry's HTTP server, without an engine."""
 
-from __future__ import annotations
-
 import base64
 import os
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Tests registry maintenance, where one failing image must not block other replication or disk cleanup."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 

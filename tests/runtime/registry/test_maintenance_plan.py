@@ -1,7 +1,5 @@
 """Tests which images registry maintenance replicates and deletes, against simple rules."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Tests the registries of three nodes with a real engine: push, remote pull, lost copies and garbage collection."""
 
-from __future__ import annotations
-
 import secrets
 from pathlib import Path
 

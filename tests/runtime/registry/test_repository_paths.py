@@ -1,7 +1,5 @@
 """Tests the mapping between image names and repository paths."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the check that some node can scan images."""
 
-from __future__ import annotations
-
 from unittest.mock import AsyncMock, Mock
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests Trivy scans against Debian's changelogs, and the reporting of what a scan is based on."""
 
-from __future__ import annotations
-
 import errno
 import io
 import os

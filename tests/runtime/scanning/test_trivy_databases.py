@@ -1,7 +1,5 @@
 """Tests Trivy database downloads from a mirror, and use of the old database while the mirror is unreachable."""
 
-from __future__ import annotations
-
 import io
 import os
 import tarfile

@@ -4,8 +4,6 @@ Sources: AWS's PutObject and UploadPart ("Content-MD5 OR x-amz-checksum- HTTP he
 with Object Lock parameters"); Cloudflare's "Multipart upload"; github.com/minio/minio/issues/20989.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import io

@@ -1,7 +1,5 @@
 """Tests the S3 client against overloaded and unreachable stores, and ones with nonstandard listings."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

@@ -1,7 +1,5 @@
 """Tests when a recurring expected failure is reported as persistent."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the exit reason of a container in which the kernel OOM-killed a process."""
 
-from __future__ import annotations
-
 import pytest
 
 from runtime.engine.base import ContainerState

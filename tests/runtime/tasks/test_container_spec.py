@@ -1,7 +1,5 @@
 """Tests building the engine's container spec from the specs of apps and their sidecars."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

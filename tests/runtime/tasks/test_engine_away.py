@@ -1,7 +1,5 @@
 """Tests the task state machine during engine outages, and containers that stopped with the engine or machine."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests which replicas wait for their ports to open, also after an upgrade or a daemon restart."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Tests that an image's HEALTHCHECK is used if the app defines no check."""
 
-from __future__ import annotations
-
 import secrets
 from typing import Any
 

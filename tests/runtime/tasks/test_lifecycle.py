@@ -1,7 +1,5 @@
 """Tests readiness checks, startup checks and post-start and pre-stop hooks in the task state machine."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

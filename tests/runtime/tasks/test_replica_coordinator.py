@@ -1,7 +1,5 @@
 """Tests replicas with init containers and sidecars: start and stop order, and recovery from failures."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Tests the grace period before a failing health check restarts a container, and which exits count as clean."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 from msgspec.structs import replace

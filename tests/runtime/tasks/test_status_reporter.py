@@ -1,7 +1,5 @@
 """Tests when and how task status changes are reported, under MockClock."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 

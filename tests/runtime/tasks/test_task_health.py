@@ -1,7 +1,5 @@
 """Tests restart policies and health checks in the task state machine."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

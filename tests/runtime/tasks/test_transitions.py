@@ -1,7 +1,5 @@
 """Tests the pure state machine of one task, whose reported states never go backwards."""
 
-from __future__ import annotations
-
 from typing import Any, TypeVar
 
 import pytest

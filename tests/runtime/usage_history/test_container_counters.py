@@ -1,7 +1,5 @@
 """Tests reading container resource usage from the kernel's files."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

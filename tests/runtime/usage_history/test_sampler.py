@@ -1,7 +1,5 @@
 """Tests which containers the usage history records."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any

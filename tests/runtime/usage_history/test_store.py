@@ -1,7 +1,5 @@
 """Tests the in-memory usage history."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

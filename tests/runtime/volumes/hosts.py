@@ -1,7 +1,5 @@
 """Machines with real volume directories around one replicated state, and the steps that daemons and the API take."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import AsyncIterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests reconciliation of volume data on a node: removal, retention, reporting, and checks before use."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path

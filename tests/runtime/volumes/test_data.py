@@ -1,7 +1,5 @@
 """Tests backup, restore, copy and move of volume data across nodes, with real directories and an in-memory channel."""
 
-from __future__ import annotations
-
 import errno
 import io
 import os

@@ -1,7 +1,5 @@
 """Tests access to single files in a volume, which no path or symlink may escape."""
 
-from __future__ import annotations
-
 import io
 import os
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Tests that a folder sync changes a live database only on explicit request, and that each sync can be undone."""
 
-from __future__ import annotations
-
 import errno
 import os
 import random

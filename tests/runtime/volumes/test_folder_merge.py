@@ -1,7 +1,5 @@
 """Tests merging a volume's files into its synced folder."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import random

@@ -1,7 +1,5 @@
 """Tests thawing containers that a dead daemon left frozen, with regular files in place of cgroup files."""
 
-from __future__ import annotations
-
 import psutil
 import pytest
 import trio

@@ -1,7 +1,5 @@
 """Tests the creation of mount points inside read-only mounts."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from runtime.volumes.mounting.mount_points import list_inner_targets, make_mount_point

@@ -1,7 +1,5 @@
 """Tests that the engine receives a network volume's password, which the cluster stores encrypted."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

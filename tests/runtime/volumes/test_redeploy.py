@@ -1,7 +1,5 @@
 """Tests redeploying a deleted app and volume while the node is still removing the old data."""
 
-from __future__ import annotations
-
 import anyio.to_thread
 import pytest
 import trio

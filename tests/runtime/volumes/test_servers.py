@@ -3,8 +3,6 @@
 Users write through the real API. A stand-in answers all look-ups, and requests go only to servers of the tests.
 """
 
-from __future__ import annotations
-
 import socket
 import ssl
 import threading

@@ -1,7 +1,5 @@
 """Tests byte streams between worker threads and the event loop: no data is lost, and calls are batched."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from unittest import mock
 

@@ -1,7 +1,5 @@
 """Tests undo of restores and syncs, and the expiry of the data retained for it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

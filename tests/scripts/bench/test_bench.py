@@ -1,7 +1,5 @@
 """The figures of scripts/bench."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

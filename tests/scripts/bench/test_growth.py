@@ -1,7 +1,5 @@
 """The benchmark of growth, and that the other benchmarks can start."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The fixed cost of a replication round."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """A benchmark that lacks its peer says so in a line."""
 
-from __future__ import annotations
-
 import re
 import sys
 from pathlib import Path

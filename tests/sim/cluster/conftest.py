@@ -1,7 +1,5 @@
 """Fixtures: clusters of whole daemons in this process, under simulated time."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Iterator
 from contextlib import ExitStack
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests that databases added to a stack stay connected, and that their passwords are kept with their data."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from urllib.parse import urlsplit

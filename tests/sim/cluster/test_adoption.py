@@ -1,7 +1,5 @@
 """Tests the adoption of a running compose project with its data by `stack deploy --adopt`."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

@@ -1,7 +1,5 @@
 """Tests that after an interrupted adoption exactly one version serves, with every acknowledged write."""
 
-from __future__ import annotations
-
 import errno
 import itertools
 import os

@@ -1,7 +1,5 @@
 """Tests the alerts about failed jobs, backups and database nodes, and that their suggested commands work."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

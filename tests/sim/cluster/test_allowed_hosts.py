@@ -1,7 +1,5 @@
 """Tests that HTTP health checks pass for an app that accepts only its own domains as `Host`."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import time

@@ -1,7 +1,5 @@
 """Tests that no update of an app outside a stack hides the files of an anonymous volume, and that the advice helps."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Tests that every node accepts all requests: reads, writes, logins, and requests about containers of other nodes."""
 
-from __future__ import annotations
-
 import itertools
 from functools import partial
 from typing import Any

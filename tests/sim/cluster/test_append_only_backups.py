@@ -1,7 +1,5 @@
 """Tests backups against a compromised node: append-only credentials, external pruning and repository key changes."""
 
-from __future__ import annotations
-
 import json
 import time
 

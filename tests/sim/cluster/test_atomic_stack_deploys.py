@@ -1,7 +1,5 @@
 """Tests that a stack deploy is atomic, and that `stack rollback` reverts it, through the CLI."""
 
-from __future__ import annotations
-
 import json
 import random
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests the handling of damaged backup objects, orphaned snapshots and failed backups, through the CLI."""
 
-from __future__ import annotations
-
 import random
 import time
 from functools import partial

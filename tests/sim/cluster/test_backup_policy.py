@@ -1,7 +1,5 @@
 """Tests the backup policy in a simulated cluster, through the command line."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import time

@@ -1,7 +1,5 @@
 """Tests that the backup status, the recovery point list and the alerts agree on the last repository check."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Tests that restore tests detect damage in the backup repository, stay within their budget and clean up."""
 
-from __future__ import annotations
-
 import random
 import time
 

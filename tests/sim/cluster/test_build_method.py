@@ -1,7 +1,5 @@
 """Tests that a push keeps a stack's build method. Pipeline runs deploy real files, but build no image."""
 
-from __future__ import annotations
-
 import itertools
 import json
 from contextlib import contextmanager

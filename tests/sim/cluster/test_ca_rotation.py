@@ -1,7 +1,5 @@
 """Tests that a CA rotation locks no node out, and preserves what depends on the original CA."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

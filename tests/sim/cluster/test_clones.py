@@ -1,7 +1,5 @@
 """Tests clones, restore tests and rollbacks to a backup in a simulated cluster, through the command line."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the failover of a reserved IP address at a fake DigitalOcean, whose droplets have the nodes' addresses."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from pathlib import Path

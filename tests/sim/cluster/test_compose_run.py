@@ -1,7 +1,5 @@
 """Tests that `compose run` runs what the files describe, and does not change the deployed service."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that a successful write takes effect, and reports its own version, under partitions and contention."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """Tests the manual's recovery procedures for daemons that crash at every start, on three nodes."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import subprocess

@@ -1,7 +1,5 @@
 """Tests that a daemon that keeps crashing raises an alert, and sends no heartbeat."""
 
-from __future__ import annotations
-
 import time
 
 from hivemind.alerting.senders import NotificationSender

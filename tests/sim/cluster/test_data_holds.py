@@ -1,7 +1,5 @@
 """Tests that a database with data outside its volume is not replaced until a user confirms a dump."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import time

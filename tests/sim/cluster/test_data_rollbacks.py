@@ -1,7 +1,5 @@
 """Tests which deploy a rollback with data returns to, and what it leaves paused, when it uses snapshots."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that a volume added to a service receives the old container's files, despite failures during the copy."""
 
-from __future__ import annotations
-
 import json
 import time
 from contextlib import asynccontextmanager

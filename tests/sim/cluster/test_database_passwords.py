@@ -1,7 +1,5 @@
 """Tests that a database password change reaches the server and all clients, and who may read the password."""
 
-from __future__ import annotations
-
 import json
 import time
 

@@ -1,7 +1,5 @@
 """Tests the variables for an added database's URL and its parts, and that no app switches databases by accident."""
 
-from __future__ import annotations
-
 import json
 import shlex
 

@@ -1,7 +1,5 @@
 """Tests that SOPS-encrypted values reach containers, but no response, export, log or unencrypted row."""
 
-from __future__ import annotations
-
 import json
 import re
 

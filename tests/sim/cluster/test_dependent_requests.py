@@ -1,7 +1,5 @@
 """Tests read-your-writes consistency across nodes whose replicas lag."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests watching, cancelling, listing and rolling back the deploys of a stack through the CLI."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

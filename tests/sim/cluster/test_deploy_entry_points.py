@@ -4,8 +4,6 @@ Version 1 has `api`, `web` and a migration. Version 2 updates `api`, migrates, a
 over its port. `front` becomes healthy only after the fault, so each fault meets an unfinished deploy.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 

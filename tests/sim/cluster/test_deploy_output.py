@@ -1,7 +1,5 @@
 """Tests that deploy output is short on a terminal, repeats nothing in a pipe, and reports a failure once."""
 
-from __future__ import annotations
-
 import json
 import time
 

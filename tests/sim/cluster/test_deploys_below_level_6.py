@@ -1,7 +1,5 @@
 """Tests that the CLI coordinates deploys on a cluster whose feature level cannot record them."""
 
-from __future__ import annotations
-
 import pytest
 
 from consensus.log import feature_levels

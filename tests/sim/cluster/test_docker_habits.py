@@ -1,7 +1,5 @@
 """Tests services that rely on Docker's behaviour: slow starts, maintenance modes and workers that exit on purpose."""
 
-from __future__ import annotations
-
 import json
 import time
 

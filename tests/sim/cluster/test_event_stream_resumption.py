@@ -1,7 +1,5 @@
 """Tests that event streams that are resumed at other nodes return every event exactly once."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable
 from contextlib import aclosing

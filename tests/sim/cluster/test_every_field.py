@@ -1,7 +1,5 @@
 """Tests that every spec field can be a stack setting, survives deploys and restores, and reverts when unset."""
 
-from __future__ import annotations
-
 import json
 
 import msgspec

@@ -1,7 +1,5 @@
 """Tests the predicted impact of a node failure against an actual node loss."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

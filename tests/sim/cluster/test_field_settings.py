@@ -1,7 +1,5 @@
 """Tests `hivemind set`, `unset` and `rollback` in a simulated cluster, as a tenant's operator."""
 
-from __future__ import annotations
-
 import json
 import shlex
 

@@ -1,7 +1,5 @@
 """Tests that a completed one-shot service does not run again when its node is lost, drained or removed."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests deploys of writable folders from git and from local files. Git runs use the real worker and its sandbox."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

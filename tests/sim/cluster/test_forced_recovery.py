@@ -1,7 +1,5 @@
 """Tests what a cluster reports after `admin recover` has discarded the newer log of the two other nodes."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import time

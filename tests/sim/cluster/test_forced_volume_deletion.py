@@ -1,7 +1,5 @@
 """Tests that an app leaves the data of a volume that was deleted by force."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.sim.cluster.test_advice import DB, MOUNT, run_cli

@@ -1,7 +1,5 @@
 """Tests the alert about full volumes, and restoring and moving the volumes of finished jobs."""
 
-from __future__ import annotations
-
 import json
 
 import httpx2

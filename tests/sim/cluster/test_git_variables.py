@@ -1,7 +1,5 @@
 """Tests that a git stack's variables stay consistent through changes, pushes, rollbacks, restores and clones."""
 
-from __future__ import annotations
-
 import json
 import threading
 from contextlib import contextmanager

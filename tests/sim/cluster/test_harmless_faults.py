@@ -1,7 +1,5 @@
 """Tests that harmless events that resemble a dead leader or a broken link cause no election, move or alert."""
 
-from __future__ import annotations
-
 import random
 import time
 from functools import partial

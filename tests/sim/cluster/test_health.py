@@ -1,7 +1,5 @@
 """Tests health checks, restarts and node drains."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests installing, upgrading, rolling back and removing a Helm chart from an HTTP repository through the CLI."""
 
-from __future__ import annotations
-
 import io
 import tarfile
 import threading

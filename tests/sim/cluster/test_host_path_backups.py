@@ -1,7 +1,5 @@
 """Tests the backup and restore of host paths, and the handling of excluded files."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Tests idempotent retries when a node dies after a write, before it has stored the response."""
 
-from __future__ import annotations
-
 import math
 
 from api.dispatch import response_store

@@ -1,7 +1,5 @@
 """Tests that a node's identity does not depend on its address, and that only one machine can use it."""
 
-from __future__ import annotations
-
 import shutil
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Tests automatic image updates when a tag changes in a registry that the simulated engines share."""
 
-from __future__ import annotations
-
 import json
 import time
 

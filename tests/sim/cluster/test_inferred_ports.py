@@ -1,7 +1,5 @@
 """Tests that a service without a health check is ready when it listens, and that this wait never fails a deploy."""
 
-from __future__ import annotations
-
 import json
 import time
 from ipaddress import IPv4Address

@@ -1,7 +1,5 @@
 """Tests job retries, the logs of attempts, and schedules across leader changes."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from typing import Any

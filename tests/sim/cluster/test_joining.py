@@ -1,7 +1,5 @@
 """Tests joining a cluster: rejected nodes report the reason, and others wait until a seed responds."""
 
-from __future__ import annotations
-
 import re
 import secrets
 import shutil

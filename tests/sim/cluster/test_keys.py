@@ -1,7 +1,5 @@
 """Tests the rotation of gossip keys and secret encryption keys without daemon restarts."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Tests that non-voting workers find a new leader about as fast as voters, unless they are partitioned."""
 
-from __future__ import annotations
-
 import itertools
 import signal
 import time

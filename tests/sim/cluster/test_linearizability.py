@@ -1,7 +1,5 @@
 """Tests that the API is linearizable under crashes, pauses and partitions. Controls show that each check can fail."""
 
-from __future__ import annotations
-
 import random
 import re
 

@@ -1,7 +1,5 @@
 """Tests that a removed and locked-out machine cannot rejoin with its old credentials."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

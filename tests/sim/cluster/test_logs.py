@@ -1,7 +1,5 @@
 """Tests container logs during and after a node outage, and the masking of secrets in them."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import re

@@ -1,7 +1,5 @@
 """Tests how the CLI and the API report wrong ports, slow starts and late crashes."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import re

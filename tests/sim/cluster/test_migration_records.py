@@ -1,7 +1,5 @@
 """Tests that migration records keep old migration code from running on a newer schema."""
 
-from __future__ import annotations
-
 import json
 import time
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Tests that the backups of a single volume include its migration records."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that the dashboard, older clients, `compose run` and restores respect the bindings of folders to volumes."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

@@ -1,7 +1,5 @@
 """Tests that no command that shows or chooses a stack's objects silently ignores --namespace."""
 
-from __future__ import annotations
-
 import pytest
 
 from hivemind.cli.main import cli

@@ -1,7 +1,5 @@
 """Tests that same-named apps, services, volumes and jobs in three namespaces have separate containers and data."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests that the commands suggested after a failed deploy repair the stack when they are run as printed."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

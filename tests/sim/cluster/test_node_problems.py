@@ -1,7 +1,5 @@
 """Tests alerts about failures that a daemon keeps retrying."""
 
-from __future__ import annotations
-
 import json
 import time
 

@@ -1,7 +1,5 @@
 """Tests decisions that depend on node reports: the CPU usage of replicas, and ports that other programs hold."""
 
-from __future__ import annotations
-
 import socket
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests that the manual's offboarding commands find a backup destination that the user set in another user's object."""
 
-from __future__ import annotations
-
 import time
 from unittest.mock import AsyncMock
 

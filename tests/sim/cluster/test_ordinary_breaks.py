@@ -3,8 +3,6 @@
 Failing jobs and backups and a machine that is off are in `test_advice.py`, full volumes in `test_full_volumes.py`.
 """
 
-from __future__ import annotations
-
 import time
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests a cluster's availability and alerts under slow disks, broken links and quorum loss."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import random

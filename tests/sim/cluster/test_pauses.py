@@ -3,8 +3,6 @@
 Runs deploy real files, but build no image.
 """
 
-from __future__ import annotations
-
 import io
 import itertools
 import json

@@ -1,7 +1,5 @@
 """Tests that a PHP site's backups report the files that they lack, and its deploys the changes that a mount hides."""
 
-from __future__ import annotations
-
 import io
 import json
 import re

@@ -3,8 +3,6 @@
 Pipeline runs deploy real files, but build no image.
 """
 
-from __future__ import annotations
-
 import json
 
 import pytest

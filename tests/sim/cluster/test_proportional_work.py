@@ -4,8 +4,6 @@ Each change is made in a small cluster, and again after that has grown tenfold. 
 scans a table. The parts that need the overlay are in tests/runtime/network/test_rows_visited.py.
 """
 
-from __future__ import annotations
-
 import gc
 import sys
 import time

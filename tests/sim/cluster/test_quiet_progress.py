@@ -1,7 +1,5 @@
 """Tests that while a deploy proceeds normally, no status view advises a repair."""
 
-from __future__ import annotations
-
 import json
 import re
 import time

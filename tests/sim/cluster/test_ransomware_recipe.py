@@ -1,7 +1,5 @@
 """Tests the guide's ransomware protection recipe against MinIO, which has versioning and access policies."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

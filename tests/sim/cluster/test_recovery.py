@@ -4,8 +4,6 @@ One stack mixes all kinds of data. The user types only what Hivemind advises. Si
 its sources are enumerated in `tests/api/test_stack_recovery.py`, and `tests/e2e/test_partial_loss.py` runs a real one.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

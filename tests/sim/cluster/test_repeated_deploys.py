@@ -1,7 +1,5 @@
 """Tests that repeated deploys, and stacks whose services exit, behave as with docker compose."""
 
-from __future__ import annotations
-
 import json
 import re
 import time

@@ -1,7 +1,5 @@
 """Tests replicated volumes in a simulated cluster."""
 
-from __future__ import annotations
-
 import errno
 import json
 import os

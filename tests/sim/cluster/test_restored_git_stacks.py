@@ -1,7 +1,5 @@
 """Tests that a restored git stack deploys pushes again after the user runs the suggested command."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from unittest.mock import AsyncMock

@@ -1,7 +1,5 @@
 """Tests restoring a stack from a backup and undoing the restore, through the CLI."""
 
-from __future__ import annotations
-
 import os
 import random
 import time

@@ -1,7 +1,5 @@
 """Tests that a tenant can restore an earlier owner's recovery point only if an admin selects or grants it."""
 
-from __future__ import annotations
-
 import json
 import re
 import time

@@ -1,7 +1,5 @@
 """Tests that retention does not delete the last good copy."""
 
-from __future__ import annotations
-
 import random
 from types import SimpleNamespace
 

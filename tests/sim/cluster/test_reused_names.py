@@ -1,7 +1,5 @@
 """Tests that a wiped machine that rejoins under a former sole voter's name does not become a second leader."""
 
-from __future__ import annotations
-
 import shutil
 import time
 

@@ -1,7 +1,5 @@
 """Tests every kind of secret in every kind of rollback, with and without --keep-secrets, as a tenant's operator."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests rollout corner cases: few replicas, no surge, in-place changes, singletons, and scaling or deletion."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager

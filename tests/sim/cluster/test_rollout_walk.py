@@ -1,7 +1,5 @@
 """Tests complete rollouts with every strategy: manual and timed steps, winners, rollbacks, and refused requests."""
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests rollouts under constant requests, with the leader killed during a rollout, and with hooks."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any
 from urllib.parse import urlsplit

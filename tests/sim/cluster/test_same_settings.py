@@ -1,7 +1,5 @@
 """Tests that machines with identical configuration files bootstrap exactly one cluster."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Iterator, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests compose services with a schedule, and separate jobs with a stack's image, through the CLI."""
 
-from __future__ import annotations
-
 import json
 import time
 

@@ -1,7 +1,5 @@
 """Tests two-factor authentication across the nodes of a simulated cluster."""
 
-from __future__ import annotations
-
 import time
 
 import httpx2

@@ -1,7 +1,5 @@
 """Tests that no CLI entry point starts a second writer on a volume. `tests/sim/deploys` enumerates the edits."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests project folders that are shared or split between stacks, and the reported locations of mounts."""
 
-from __future__ import annotations
-
 import posixpath
 import re
 import shlex

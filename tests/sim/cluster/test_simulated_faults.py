@@ -1,7 +1,5 @@
 """Tests that each simulated fault takes effect and heals, and that a seed reproduces a run."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import time

@@ -1,7 +1,5 @@
 """Tests the simulator itself: its clock, replication lag, and containers that outlive their daemon."""
 
-from __future__ import annotations
-
 import threading
 import time
 

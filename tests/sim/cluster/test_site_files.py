@@ -1,7 +1,5 @@
 """Tests that the files of a generated PHP site outlive its container, whatever removes it."""
 
-from __future__ import annotations
-
 import json
 import re
 import time

@@ -1,7 +1,5 @@
 """Tests that deadlines allow the slow starts that a file declares, and that a singleton never runs twice."""
 
-from __future__ import annotations
-
 import time
 from ipaddress import IPv4Address
 

@@ -1,7 +1,5 @@
 """Tests the history, the status and the exact rollback of a git stack, with a real repository."""
 
-from __future__ import annotations
-
 import json
 import time
 

@@ -1,7 +1,5 @@
 """Tests that stack settings can be applied in any order, and change only the services that refer to them."""
 
-from __future__ import annotations
-
 import itertools
 import time
 

@@ -1,7 +1,5 @@
 """Tests that `stack info` and `stack wait` report the current data scan and build."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

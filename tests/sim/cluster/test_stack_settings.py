@@ -1,7 +1,5 @@
 """Tests that stack settings survive every deploy and can be changed without the files, as a tenant's operator."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import shlex

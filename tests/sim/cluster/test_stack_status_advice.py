@@ -1,7 +1,5 @@
 """Tests that a stack's status reports its problems, that its suggested commands work, and that its alerts resolve."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

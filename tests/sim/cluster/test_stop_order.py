@@ -1,7 +1,5 @@
 """Tests that a stack's services stop after their dependents, as under docker compose."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that the cluster recovers by itself when a daemon is paused, as by SIGSTOP, and resumed later."""
 
-from __future__ import annotations
-
 import time
 from typing import Any
 from unittest.mock import AsyncMock

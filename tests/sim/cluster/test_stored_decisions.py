@@ -1,7 +1,5 @@
 """Tests that decisions depend neither on timestamp order, when the clock is set back, nor on message wording."""
 
-from __future__ import annotations
-
 import base64
 import json
 import time

@@ -1,7 +1,5 @@
 """Follows the advice for a service whose host path and anonymous volume are on a lost node."""
 
-from __future__ import annotations
-
 import json
 import re
 

@@ -1,7 +1,5 @@
 """Tests that no restore, undo or rollback stops a serving replica until its replacement has a node, images and data."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

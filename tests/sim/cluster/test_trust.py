@@ -1,7 +1,5 @@
 """Tests state divergence detection, leadership transfer, cluster backups and node removal."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

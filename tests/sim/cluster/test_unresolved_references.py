@@ -1,7 +1,5 @@
 """Tests apps and jobs that an earlier version accepted with an unresolved secret reference."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

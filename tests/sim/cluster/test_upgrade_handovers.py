@@ -1,7 +1,5 @@
 """Tests upgrading and restarting the node that writes a replicated volume."""
 
-from __future__ import annotations
-
 import json
 import re
 import time

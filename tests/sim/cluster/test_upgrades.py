@@ -1,7 +1,5 @@
 """Tests `hivemind cluster upgrade` with daemons that really restart. Only the machines' files are simulated."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import time

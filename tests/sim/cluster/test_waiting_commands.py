@@ -1,7 +1,5 @@
 """Tests that waiting CLI commands survive the rate limit, a leader change and a restart of their node."""
 
-from __future__ import annotations
-
 import itertools
 import shlex
 import time

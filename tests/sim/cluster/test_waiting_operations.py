@@ -1,7 +1,5 @@
 """Tests that conflicting stack operations queue, and that the CLI reports what they wait for."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import time

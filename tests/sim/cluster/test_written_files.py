@@ -1,7 +1,5 @@
 """Tests that a replica's writes to a small mounted file are preserved, or that their location is reported."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Tests clusters whose clocks are wrong by hours or years, and are then corrected."""
 
-from __future__ import annotations
-
 import random
 import time
 

@@ -1,7 +1,5 @@
 """Fixtures for the simulated deploys of stacks."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.sim.deploys.world import open_world

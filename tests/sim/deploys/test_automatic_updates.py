@@ -1,7 +1,5 @@
 """Tests deploys and waits while the leader rolls out a new secret version to the apps that use it."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

@@ -1,7 +1,5 @@
 """Tests a stack's current deploy and migration records across rollbacks, restores and the upgrade from level 6."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 from msgspec.structs import replace

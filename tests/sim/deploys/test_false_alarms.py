@@ -1,7 +1,5 @@
 """Tests that a deploy's automatic actions do no harm in situations that only resemble their triggers."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

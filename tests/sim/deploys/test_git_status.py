@@ -1,7 +1,5 @@
 """Tests when the alert about a git stack's failed run resolves, and that settings neither cause nor hide drift."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

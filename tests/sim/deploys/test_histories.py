@@ -4,8 +4,6 @@ Every deploy must reach a final state, and the stack must then equal exactly one
 changes. A failure prints its seed.
 """
 
-from __future__ import annotations
-
 import json
 import random
 from collections import Counter

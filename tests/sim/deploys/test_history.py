@@ -1,7 +1,5 @@
 """Tests a stack's deploy history, and rollbacks to its entries."""
 
-from __future__ import annotations
-
 from consensus.apply.cluster_image import list_used_digests
 from consensus.model.user import Role
 from tests.sim.deploys.world import AFTER_MIGRATION, route, service

@@ -1,7 +1,5 @@
 """Tests deploys that are interrupted by another deploy, a manual change or a permission change."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

@@ -1,7 +1,5 @@
 """Tests that a rollback's failed update still counts as unapplied after a settings change supersedes the rollback."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.sim.deploys.world import STACK, service

@@ -1,7 +1,5 @@
 """Tests that a migration runs once, even if its node is lost or drained."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 from msgspec.structs import replace

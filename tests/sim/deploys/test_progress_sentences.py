@@ -1,7 +1,5 @@
 """Tests the progress messages for a deploy's services."""
 
-from __future__ import annotations
-
 import trio
 
 from tests.sim.deploys.world import AFTER_MIGRATION, service

@@ -1,7 +1,5 @@
 """Tests the leader's steps in a restore, with the API and the orchestrator. The tests send the nodes' reports."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 from msgspec.structs import replace

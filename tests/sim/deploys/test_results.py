@@ -1,7 +1,5 @@
 """Tests that the cluster finishes an atomic deploy or rolls it back, and reports only what it has observed."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 import trio

@@ -1,7 +1,5 @@
 """Tests that the API reports the root cause of a failed deploy once, with its consequences."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

@@ -3,8 +3,6 @@
 The check runs at each start of a container. The site and its worker share `uploads`, as their files declare.
 """
 
-from __future__ import annotations
-
 import itertools
 import random
 

@@ -1,7 +1,5 @@
 """A simulated cluster with the real API, orchestrator and deploy driver. A service's image says what it does."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import AsyncIterator, Sequence

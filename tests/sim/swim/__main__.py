@@ -4,8 +4,6 @@ A seed reproduces each experiment, and a failed assertion prints it. To see the 
 `--trace FILE`, which writes all inputs and effects of all members in order.
 """
 
-from __future__ import annotations
-
 import argparse
 import gc
 import sys

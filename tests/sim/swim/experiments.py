@@ -1,7 +1,5 @@
 """The measurements of the papers and of memberlist: detection, load, joins and churn."""
 
-from __future__ import annotations
-
 import gc
 from collections.abc import Iterator
 

@@ -6,8 +6,6 @@ sends any valid messages, at any time and in any order. The core must never rais
 packet, or lower its own incarnation, and its memory must be proportional to the number of names in use.
 """
 
-from __future__ import annotations
-
 import random
 import resource
 import time

@@ -9,8 +9,6 @@ The protocol and the faults are those of the paper: sends and receives are block
 the `lan` preset instead.
 """
 
-from __future__ import annotations
-
 import gc
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """The record of a simulation, and figures from it."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Sequence
 

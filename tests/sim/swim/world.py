@@ -4,8 +4,6 @@ A seed reproduces a run: one generator decides loss, delay, duplication, clock r
 only communicate by their effects. Packets pass the codec, but are not encrypted.
 """
 
-from __future__ import annotations
-
 import heapq
 import random
 from collections import Counter

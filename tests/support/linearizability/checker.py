@@ -8,8 +8,6 @@ A completed operation that has no effect in one state must have none in any late
 are unique, or if writes return a growing version.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Hashable, Iterable
 from typing import Protocol, TypeVar

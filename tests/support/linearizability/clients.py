@@ -1,7 +1,5 @@
 """API clients that read and write secrets and config files at all nodes, and record the history of each."""
 
-from __future__ import annotations
-
 import itertools
 import math
 import random

@@ -1,7 +1,5 @@
 """The sequential model of a secret or a config file: a register whose version counts the changes of its value."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ Each round has one fault, and a new secret and config file, which keeps the chec
 bursts and do not wait for earlier ones, so a failing node has requests of every age when it recovers.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence

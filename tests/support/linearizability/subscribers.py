@@ -1,7 +1,5 @@
 """Subscribers of the event stream, and the check that all get each event once and in the same order."""
 
-from __future__ import annotations
-
 import itertools
 import json
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Apps on a simulated cluster whose programs can be counted."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.support.simulated.cluster import SimulatedCluster

@@ -5,8 +5,6 @@ all files even if it has a parent, so keep volumes small. Limits and read-only f
 Owners, hard links and extended attributes are not copied.
 """
 
-from __future__ import annotations
-
 import errno
 import itertools
 import os

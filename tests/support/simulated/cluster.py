@@ -14,8 +14,6 @@ the network (`network`) and the machines (`kernel`) are then simulated, too. Oth
 have the same order of hashes (`hash_order`).
 """
 
-from __future__ import annotations
-
 import contextvars
 import gc
 import math

@@ -1,7 +1,5 @@
 """A project that docker compose runs on a simulated engine, and the folder from which a stack adopts it."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

@@ -4,8 +4,6 @@ A container runs the program that its command names, or else `whoami`. The modul
 test adds its own to `SimulatedCluster.programs`.
 """
 
-from __future__ import annotations
-
 import itertools
 import shutil
 import time

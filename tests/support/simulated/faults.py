@@ -9,8 +9,6 @@ Nodes are given by their numbers. The methods take no time, and work in the test
 on one node. The test's own clients are outside of all partitions.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager

@@ -1,7 +1,5 @@
 """Stands in for the nftables rules that stop a container's packets when its lease ends."""
 
-from __future__ import annotations
-
 import math
 import time
 

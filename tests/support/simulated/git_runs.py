@@ -4,8 +4,6 @@ Only git and the run's child process keep real time, so only they are replaced. 
 is a worker of the loop, which runs the real child's code without its confinement, and builds no image.
 """
 
-from __future__ import annotations
-
 import contextvars
 import hashlib
 import io

@@ -1,7 +1,5 @@
 """Stands in for HAProxy, which would outlive its simulated daemon, and follows neither simulated time nor a seed."""
 
-from __future__ import annotations
-
 import psutil
 import pytest
 import trio

@@ -3,8 +3,6 @@
 Python fixes that order when it starts, so `scripts/test` also sets ``PYTHONHASHSEED=0`` for a run without workers.
 """
 
-from __future__ import annotations
-
 import os
 
 import pytest

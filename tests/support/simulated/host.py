@@ -1,7 +1,5 @@
 """The machine of a simulated node: its clocks, its disk's speed, and what it can reach outside the cluster."""
 
-from __future__ import annotations
-
 import contextvars
 from collections.abc import Callable
 from dataclasses import dataclass, field

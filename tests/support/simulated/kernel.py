@@ -1,7 +1,5 @@
 """Replaces what a daemon with a seed gets from its machine: clocks, metrics, disks, btrfs, fences and the freezer."""
 
-from __future__ import annotations
-
 import errno
 import os
 import time

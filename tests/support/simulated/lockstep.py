@@ -4,8 +4,6 @@ The loop is paused while the test computes. Worker threads are greenlets, which 
 they end or wait. So a worker that really blocks, as for a child process, stops everything for that long.
 """
 
-from __future__ import annotations
-
 import contextvars
 import hashlib
 import subprocess

@@ -7,8 +7,6 @@ then jumps to the next deadline, so neither a timeout nor an assertion depends o
 Only the test's own thread is simulated. Servers in other threads and processes keep real time.
 """
 
-from __future__ import annotations
-
 import contextvars
 import math
 import select

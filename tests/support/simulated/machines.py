@@ -1,7 +1,5 @@
 """Installed machines for a simulated cluster. A swap restarts the node's daemon, but replaces no file."""
 
-from __future__ import annotations
-
 import time
 from collections import defaultdict
 from typing import Any

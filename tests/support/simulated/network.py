@@ -8,8 +8,6 @@ A cut link loses datagrams. It holds back the data of connections, as retransmis
 either direction. After `KEEPALIVE_S`, the kernels give up on the connections.
 """
 
-from __future__ import annotations
-
 import errno
 import itertools
 import math

@@ -3,8 +3,6 @@
 git and the run's child process are real, and keep real time. The simulated clock moves on while they work.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path

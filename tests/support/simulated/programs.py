@@ -1,7 +1,5 @@
 """What runs in simulated containers: async functions in place of programs, and a small `sh` that combines them."""
 
-from __future__ import annotations
-
 import contextvars
 import json
 import re

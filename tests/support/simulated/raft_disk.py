@@ -1,7 +1,5 @@
 """Stand-ins for the two threads in which Raft writes, whose pace would be the real disk's."""
 
-from __future__ import annotations
-
 import contextvars
 from collections.abc import Callable
 from pathlib import Path

@@ -4,8 +4,6 @@ Each module has a stream of its own on each machine. So a value that is drawn on
 shifts no others, and most identifiers survive when a history is shrunk.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import sys

@@ -1,7 +1,5 @@
 """The simulation's clock and timers. Most of a simulated daemon's steps are sleeps, so these are made cheap."""
 
-from __future__ import annotations
-
 import heapq
 import itertools
 import math

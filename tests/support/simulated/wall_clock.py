@@ -3,8 +3,6 @@
 It is loaded before the product, whose functions keep `time.time` as a default argument when they are imported.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """A stack's backup settings, from the top-level `x-hivemind.backup` key of its compose file. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import Any
 

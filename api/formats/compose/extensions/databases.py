@@ -4,8 +4,6 @@
 detects plain PostgreSQL services that could become managed databases.
 """
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Iterator, Mapping
 

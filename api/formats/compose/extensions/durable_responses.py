@@ -4,8 +4,6 @@ With durable responses, the proxy holds a response until the app's writes have b
 the top level or in a service, and sets the default for the routes below it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -3,8 +3,6 @@
 The key may appear in a service, or at the top level as the default for all services.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from msgspec.structs import replace

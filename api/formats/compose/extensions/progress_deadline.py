@@ -3,8 +3,6 @@
 The key is an extension because docker compose would reject it in `update_config`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from msgspec.structs import replace

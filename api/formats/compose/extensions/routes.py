@@ -1,7 +1,5 @@
 """Builds the HTTP routes of compose services, from `x-hivemind` or else from Traefik labels. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Mapping
 from typing import Any

@@ -3,8 +3,6 @@
 Such a service is first translated into an app, so that it supports all the usual service settings.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 

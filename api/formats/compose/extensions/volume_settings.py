@@ -3,8 +3,6 @@
 The key may appear in a volume, or at the top level as the default for all volumes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec

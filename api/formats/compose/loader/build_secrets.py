@@ -3,8 +3,6 @@
 They are sent only to the build node, unless a container also uses them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path

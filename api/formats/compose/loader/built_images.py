@@ -1,7 +1,5 @@
 """Helpers for compose services with `build`: image names, build contexts and generated files."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Any

@@ -3,8 +3,6 @@
 A deploy compares them with those of the deploy before it, to find the changes that would have no effect.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 

@@ -1,7 +1,5 @@
 """Samples the files of a mounted path, so that the cluster can recognise it under another name, as after `git mv`."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 from collections.abc import Iterator

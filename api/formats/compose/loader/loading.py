@@ -1,7 +1,5 @@
 """Loads a compose project from its files, resolving variables, `include`, `extends`, profiles and env files."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence

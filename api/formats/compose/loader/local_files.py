@@ -7,8 +7,6 @@
 Other paths, such as ``/var/run/docker.sock``, refer to the nodes' file systems.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 from collections.abc import Callable, Collection, Mapping

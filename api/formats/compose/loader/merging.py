@@ -4,8 +4,6 @@ Mappings are merged by key. Lists are merged by the identity of their items, suc
 number. Other values are replaced.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any
 

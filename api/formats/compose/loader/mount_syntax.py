@@ -1,7 +1,5 @@
 """Parses compose's short syntax for mounts, ``[SOURCE:]TARGET[:MODE,…]``. A path as source means a bind mount."""
 
-from __future__ import annotations
-
 import os
 import posixpath
 import re

@@ -1,7 +1,5 @@
 """Inspects the local paths that a compose project mounts, to report the facts from which the cluster resolves them."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import islice

@@ -7,8 +7,6 @@ A string that refers to a secret variable is converted later, by `convert_field_
 number, size or boolean stays a string, and a port, mount or device keeps its short syntax in the field `short`.
 """
 
-from __future__ import annotations
-
 import difflib
 import re
 from collections.abc import Callable, Iterable, Mapping

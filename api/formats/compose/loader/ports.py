@@ -1,7 +1,5 @@
 """Parses compose's short syntax for ports, ``[[IP:]PUBLISHED:]TARGET[/PROTOCOL]``, including ranges."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

@@ -5,8 +5,6 @@ as text, and the cluster substitutes the value wherever nodes cannot expand it (
 `api.formats.compose.secret_fields`). Fields that name files or services need their values immediately.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Collects a compose project's unparsed source files, so that a node can load the project again later."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence

@@ -3,8 +3,6 @@
 Each function raises ComposeError for an invalid value, naming its location `place`.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Expands the `volumes_from` key of compose services into explicit mounts. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from graphlib import CycleError, TopologicalSorter
 from typing import Any

@@ -5,8 +5,6 @@ converts them according to their fields. The tags ``!reset`` and ``!override`` b
 applies.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

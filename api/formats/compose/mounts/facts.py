@@ -1,7 +1,5 @@
 """What a client reports about the paths that its project mounts, and the homes that it gets in return."""
 
-from __future__ import annotations
-
 import hashlib
 import posixpath
 from typing import Annotated, Literal

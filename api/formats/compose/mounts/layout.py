@@ -6,8 +6,6 @@ outermost gets the volume. Files that no container writes get a volume that ever
 writable file goes into a volume, and a path that other containers use gets its own.
 """
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Collection, Iterator, Mapping
 from itertools import chain, count

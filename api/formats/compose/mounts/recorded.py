@@ -1,7 +1,5 @@
 """Finds the recorded home of a source: by its path in the stack's files, or by its origin on a machine."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 
 from msgspec import Struct

@@ -8,8 +8,6 @@ The chosen router and the chosen route can change only at the paths that the rul
 requests around each such path therefore covers all requests.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 

@@ -3,8 +3,6 @@
 Source: Traefik 3, "Headers" of the HTTP middlewares.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from api.formats.compose.traefik.labels import Options, is_true, split_comma_list

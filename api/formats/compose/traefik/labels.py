@@ -4,8 +4,6 @@ Traefik drops a router or middleware that two containers define differently, and
 cannot parse one of them.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 

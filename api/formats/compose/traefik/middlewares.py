@@ -6,8 +6,6 @@ or cannot apply it at that position. If such an option may protect the service, 
 unsupported options are ignored with a warning.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Iterable, Iterator

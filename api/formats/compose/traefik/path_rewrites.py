@@ -4,8 +4,6 @@ All functions raise ValueError if routes cannot express the middleware. Sources:
 `regexp`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from typing import TypeVar

@@ -5,8 +5,6 @@ Typical patterns redirect a whole domain or a few exact paths. Such routes need 
 Source: Traefik 3, "RedirectRegex". A request is not redirected if the replacement leaves its URL unchanged.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from api.formats.compose.traefik.labels import is_true, unescape_dollars

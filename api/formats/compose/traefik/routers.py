@@ -7,8 +7,6 @@ Sources: Traefik 3, "Docker & Swarm routing configuration", "Rules & Priority" a
 case-insensitive.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress

@@ -3,8 +3,6 @@
 Source: Traefik 3, "Rules & Priority".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

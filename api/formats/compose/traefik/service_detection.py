@@ -3,8 +3,6 @@
 The CLI imports this module, so it must not depend on the daemon.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 

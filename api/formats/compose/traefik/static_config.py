@@ -5,8 +5,6 @@ Only options on an allow-list are accepted, because any other option may protect
 Source: Traefik 3, "Install Configuration Options". Only the first of the three sources that exists is used.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import PurePosixPath

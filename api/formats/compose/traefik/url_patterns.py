@@ -5,8 +5,6 @@ user's pattern could keep it backtracking for hours. Only a subset of Go's synta
 groups, `|`, `?`, anchors, and `*` or `+` after a single character or class.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from typing import Literal

@@ -3,8 +3,6 @@
 https://helm.sh/docs/topics/charts/
 """
 
-from __future__ import annotations
-
 import gzip
 import io
 import tarfile

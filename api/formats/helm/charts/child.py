@@ -5,8 +5,6 @@
 The request and the response are msgpack. The child's environment is empty.
 """
 
-from __future__ import annotations
-
 import resource
 import sys
 from pathlib import Path

@@ -3,8 +3,6 @@
 https://helm.sh/docs/topics/charts/#managing-dependencies-with-the-dependencies-field
 """
 
-from __future__ import annotations
-
 import io
 import tarfile
 from collections import Counter

@@ -3,8 +3,6 @@
 https://helm.sh/docs/chart_template_guide/helm_ignore_file/
 """
 
-from __future__ import annotations
-
 import fnmatch
 import io
 import tarfile

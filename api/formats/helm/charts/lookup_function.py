@@ -1,7 +1,5 @@
 """Implements Helm's template function `lookup` over a release's known objects. Pure."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Mapping, Sequence
 from typing import Any

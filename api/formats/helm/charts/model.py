@@ -1,7 +1,5 @@
 """Data types for Helm chart repositories, render requests, searches and their results."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 from urllib.parse import unquote

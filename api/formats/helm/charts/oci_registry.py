@@ -3,8 +3,6 @@
 https://helm.sh/docs/topics/registries/
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import httpx2

@@ -5,8 +5,6 @@ Pure, except for the random template functions.
 https://helm.sh/docs/chart_template_guide/builtin_objects/
 """
 
-from __future__ import annotations
-
 import base64
 import fnmatch
 import posixpath

@@ -3,8 +3,6 @@
 https://helm.sh/docs/topics/chart_repository/
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from typing import TypeVar
 from urllib.parse import urljoin, urlsplit

@@ -4,8 +4,6 @@ Some indexes are 15 MB, and take half a minute to parse. So only the requested e
 threads, but a long regex search would still block the event loop, so each search here is confined to one chart.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """Fetches, searches and renders Helm charts for the API."""
 
-from __future__ import annotations
-
 import trio
 
 from api.deps import Deps

@@ -3,8 +3,6 @@
 https://helm.sh/docs/intro/using_helm/#the-format-and-limitations-of---set
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable

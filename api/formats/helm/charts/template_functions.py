@@ -1,7 +1,5 @@
 """Replacements for Helm template functions where the `gotpl` engine is stricter or slower than Go."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any

@@ -4,8 +4,6 @@ https://helm.sh/docs/chart_template_guide/subcharts_and_globals/ and
 https://helm.sh/docs/topics/charts/#chart-dependencies
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any
 

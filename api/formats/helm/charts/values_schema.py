@@ -3,8 +3,6 @@
 https://helm.sh/docs/topics/charts/#schema-files
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """Matches Helm chart versions against constraints, following Semantic Versioning (https://semver.org/)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from semantic_version import NpmSpec, Version

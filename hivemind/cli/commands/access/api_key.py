@@ -1,7 +1,5 @@
 """The ``hivemind api-key`` commands, which list, create and revoke API keys."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

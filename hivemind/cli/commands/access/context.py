@@ -1,7 +1,5 @@
 """The ``hivemind context`` commands, which manage the cluster connections that `login` has saved."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import click

@@ -1,7 +1,5 @@
 """The ``hivemind group`` commands, which manage user groups and their roles."""
 
-from __future__ import annotations
-
 import click
 
 from hivemind.cli.connection.session import Session, pass_session

@@ -1,7 +1,5 @@
 """The ``hivemind login``, ``whoami`` and ``logout`` commands."""
 
-from __future__ import annotations
-
 import os
 from functools import partial
 from typing import Any

@@ -1,7 +1,5 @@
 """The ``hivemind namespace`` commands, which list namespaces."""
 
-from __future__ import annotations
-
 import click
 
 from hivemind.cli.templates.request_commands import add_list_command

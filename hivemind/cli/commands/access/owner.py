@@ -1,7 +1,5 @@
 """The ``hivemind owner`` commands, which list and change the owners of automations such as pipelines."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click

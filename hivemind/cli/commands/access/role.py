@@ -1,7 +1,5 @@
 """The ``hivemind role`` commands, which manage roles and their permissions."""
 
-from __future__ import annotations
-
 import click
 
 from hivemind.cli.connection.session import Session, pass_session

@@ -3,8 +3,6 @@
 The browser may run on this machine or on another one.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import threading

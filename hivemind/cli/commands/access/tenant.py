@@ -1,7 +1,5 @@
 """The ``hivemind tenant`` commands, which manage tenants and their namespaces, members and quotas."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click

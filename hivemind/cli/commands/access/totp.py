@@ -1,7 +1,5 @@
 """The ``hivemind totp`` commands, which manage two-factor authentication."""
 
-from __future__ import annotations
-
 import sys
 from typing import Any
 

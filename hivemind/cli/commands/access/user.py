@@ -1,7 +1,5 @@
 """The ``hivemind user`` commands, which manage users, their roles and their passwords."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any

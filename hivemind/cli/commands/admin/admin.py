@@ -1,7 +1,5 @@
 """The ``hivemind admin`` command group, for cluster settings, backups and recovery."""
 
-from __future__ import annotations
-
 import click
 
 from hivemind.cli.commands.admin import config as admin_config

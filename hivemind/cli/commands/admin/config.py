@@ -1,7 +1,5 @@
 """The ``hivemind admin config`` commands, which get and set cluster-wide settings."""
 
-from __future__ import annotations
-
 import fnmatch
 import json
 from typing import Any

@@ -1,7 +1,5 @@
 """The ``hivemind daemon`` command, which runs a node. It has a flag for each setting in `hivemind.settings`."""
 
-from __future__ import annotations
-
 import os
 import sys
 from functools import partial

@@ -1,7 +1,5 @@
 """The ``hivemind doctor`` command, which checks whether this machine can run a node."""
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

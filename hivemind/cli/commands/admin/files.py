@@ -1,7 +1,5 @@
 """The ``hivemind admin backup | recover | inspect | ca`` commands, for backup files and data directories."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Callable, Iterator, Sequence

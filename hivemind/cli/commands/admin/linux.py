@@ -1,7 +1,5 @@
 """Rejects commands that must run on a node when this machine is not running Linux."""
 
-from __future__ import annotations
-
 import sys
 
 import click

@@ -1,7 +1,5 @@
 """The ``hivemind admin reset-password`` command, which generates a new admin password on a node."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 They repair the data directory of a node whose daemon exits at every start.
 """
 
-from __future__ import annotations
-
 import shlex
 import time
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The ``hivemind admin restore`` command, which recreates a cluster from backups or a state file."""
 
-from __future__ import annotations
-
 import socket
 import time
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The ``hivemind admin install-service`` and ``uninstall-service`` commands, for the daemon's systemd unit."""
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

@@ -3,8 +3,6 @@
 It lets this node serve its replicated volumes again without a lease.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from pathlib import Path

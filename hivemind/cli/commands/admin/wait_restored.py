@@ -1,7 +1,5 @@
 """The ``hivemind admin wait-restored`` command, which shows a cluster restore's progress on its first node."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """The ``hivemind app`` command group, with the commands that list, inspect and delete apps and show logs."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 

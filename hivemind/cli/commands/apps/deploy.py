@@ -1,7 +1,5 @@
 """The ``hivemind app deploy`` command, and its dry run ``hivemind app plan``."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The ``hivemind deployment`` commands, which create, follow, promote and roll back app deployments."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The ``hivemind job`` commands, which manage one-off and scheduled jobs and their runs."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any

@@ -1,7 +1,5 @@
 """The ``hivemind pipeline`` commands, which manage CI/CD pipelines and their runs."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The ``hivemind priority-class`` commands, which manage the scheduling priorities of apps."""
 
-from __future__ import annotations
-
 import click
 
 from hivemind.cli.connection.session import Session, pass_session

@@ -1,7 +1,5 @@
 """The ``hivemind app scale|stop|start|restart`` commands."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 

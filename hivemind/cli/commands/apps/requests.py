@@ -1,7 +1,5 @@
 """The ``hivemind app requests`` command, which shows the HTTP access log of an app's domains."""
 
-from __future__ import annotations
-
 import json
 import time
 from typing import TYPE_CHECKING, Any

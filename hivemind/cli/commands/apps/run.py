@@ -1,7 +1,5 @@
 """The ``hivemind run`` command, which runs an image as an app, like ``docker run``."""
 
-from __future__ import annotations
-
 import re
 import sys
 from typing import Any

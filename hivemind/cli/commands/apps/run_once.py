@@ -1,7 +1,5 @@
 """Implements ``hivemind run --rm`` and ``run -it``, which run a container until its command exits."""
 
-from __future__ import annotations
-
 import secrets
 import signal
 import sys

@@ -1,7 +1,5 @@
 """The ``hivemind app update|history|diff|rollback`` commands, which update an app and manage its revisions."""
 
-from __future__ import annotations
-
 import difflib
 import tempfile
 from collections.abc import Mapping, Sequence

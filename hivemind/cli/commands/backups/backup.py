@@ -1,7 +1,5 @@
 """The ``hivemind backup`` command group, which collects the backup and restore commands."""
 
-from __future__ import annotations
-
 import click
 
 from hivemind.cli.commands.backups import clones, points, policy, status

@@ -3,8 +3,6 @@
 These are ``stack clone``, ``backup verify`` (restore tests), and the implementation of ``stack rollback --with-data``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """The ``hivemind backup export`` command, which lists, verifies and extracts backups without a daemon."""
 
-from __future__ import annotations
-
 import math
 import sys
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The ``hivemind backup run``, ``ls``, ``rm``, ``pin`` and ``unpin`` commands, for recovery points."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 

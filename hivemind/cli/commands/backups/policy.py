@@ -1,7 +1,5 @@
 """The ``hivemind backup init``, ``set``, ``passphrase`` and ``disable`` commands, for the backup policy."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 

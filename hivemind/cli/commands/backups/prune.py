@@ -1,7 +1,5 @@
 """The ``hivemind backup prune`` command, which deletes expired backups without a daemon."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import aclosing
 from typing import TYPE_CHECKING, Any

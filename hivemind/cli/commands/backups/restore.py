@@ -1,7 +1,5 @@
 """The ``backup restore``, ``backup undo`` and ``backup restores`` commands, which restore stacks."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 

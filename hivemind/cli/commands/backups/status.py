@@ -1,7 +1,5 @@
 """The ``hivemind backup status`` command, and the backup section of ``hivemind status``."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """The ``hivemind cloud`` commands, which manage machines at cloud providers."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

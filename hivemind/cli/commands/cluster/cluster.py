@@ -1,7 +1,5 @@
 """The ``hivemind cluster`` command group, and ``hivemind leave``, which removes a node from its cluster."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from urllib.parse import urlsplit

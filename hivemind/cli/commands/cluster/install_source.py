@@ -1,7 +1,5 @@
 """Finds the address from which a new machine downloads Hivemind: the node that the CLI is connected to."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 

@@ -1,7 +1,5 @@
 """The ``hivemind cluster token`` commands, which manage the tokens with which new nodes join."""
 
-from __future__ import annotations
-
 import sys
 
 import click

@@ -1,7 +1,5 @@
 """The ``hivemind cluster keys`` commands, which manage the keys that encrypt gossip."""
 
-from __future__ import annotations
-
 import click
 
 from hivemind.cli.connection.session import Session, pass_session

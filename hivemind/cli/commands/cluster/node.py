@@ -1,7 +1,5 @@
 """The ``hivemind node`` commands, which list, drain, label, taint and remove nodes."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any

@@ -1,7 +1,5 @@
 """The ``hivemind node add`` command, which installs Hivemind on another machine over SSH."""
 
-from __future__ import annotations
-
 import shlex
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The ``hivemind pool`` commands, which manage autoscaling pools of cloud machines."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

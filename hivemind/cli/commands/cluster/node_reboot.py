@@ -1,7 +1,5 @@
 """The ``hivemind node reboot`` command, which starts, follows and cancels rolling reboots."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """The ``hivemind cluster upgrade`` command, which rolls out one node's Hivemind version to all nodes."""
 
-from __future__ import annotations
-
 import sys
 from typing import TYPE_CHECKING, Any
 

@@ -3,8 +3,6 @@
 It runs the install script on those nodes over SSH.
 """
 
-from __future__ import annotations
-
 import subprocess
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The ``hivemind config-file`` commands, which manage the config files that containers can mount."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 from pathlib import Path

@@ -5,8 +5,6 @@ becomes an object with the given name, and several keys become one object each, 
 original name and key, so that Kubernetes manifests can refer to them as they would in Kubernetes.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path

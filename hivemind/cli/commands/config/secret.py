@@ -1,7 +1,5 @@
 """The ``hivemind secret`` commands, which create, update, import and delete secrets."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path

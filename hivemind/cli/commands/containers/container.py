@@ -1,7 +1,5 @@
 """The ``hivemind container`` commands, which list containers and show their logs, stats and health."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The ``hivemind cp`` command, which copies files into and out of containers, like `docker cp`."""
 
-from __future__ import annotations
-
 import os
 import posixpath
 import re

@@ -1,7 +1,5 @@
 """The ``hivemind container exec`` command, which runs a command in a container."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """The ``hivemind port-forward`` command, which forwards local ports to a container through any node."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, NamedTuple

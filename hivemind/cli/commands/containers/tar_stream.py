@@ -3,8 +3,6 @@
 The functions block, so call them in a thread.
 """
 
-from __future__ import annotations
-
 import copy
 import io
 import os

@@ -3,8 +3,6 @@
 Also fetches and prints the connection details of such a database.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The ``hivemind database`` commands, which inspect, restore and upgrade managed PostgreSQL databases."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 

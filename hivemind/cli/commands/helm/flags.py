@@ -4,8 +4,6 @@ Existing scripts use these flags. Flags that would have no effect are accepted a
 behaviour are rejected with a reason.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, TypeVar
 

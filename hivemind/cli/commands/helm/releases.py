@@ -1,7 +1,5 @@
 """The ``hivemind helm`` commands that install, upgrade, inspect, roll back and uninstall releases."""
 
-from __future__ import annotations
-
 import difflib
 import hashlib
 import re

@@ -1,7 +1,5 @@
 """The ``hivemind helm`` commands for chart repositories, and for inspecting, pulling and packaging charts."""
 
-from __future__ import annotations
-
 import base64
 import re
 import sys

@@ -1,7 +1,5 @@
 """The options with which ``hivemind helm`` commands select a chart and set its values."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any

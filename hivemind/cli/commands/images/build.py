@@ -1,7 +1,5 @@
 """The ``hivemind image build`` command, which builds an image from a Dockerfile on a node."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path

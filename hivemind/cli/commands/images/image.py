@@ -1,7 +1,5 @@
 """The ``hivemind image`` commands, which list, pull, untag and prune images."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 

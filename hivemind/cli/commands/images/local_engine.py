@@ -4,8 +4,6 @@ The daemon's own Docker client is not used, because importing it and its event l
 layer.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import os

@@ -5,8 +5,6 @@ for which it needs no certificate. Every node has such a registry. On other mach
 that forwards all requests to the cluster.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """The ``hivemind registry`` commands, which manage image registry credentials, stored as secrets."""
 
-from __future__ import annotations
-
 import re
 import sys
 from typing import TYPE_CHECKING, Any

@@ -1,7 +1,5 @@
 """A temporary loopback registry that forwards all requests to a remote cluster, for `image push`."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager
 from functools import partial

@@ -1,7 +1,5 @@
 """The ``hivemind image scan`` command, which scans an image for vulnerabilities."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click

@@ -1,7 +1,5 @@
 """The ``hivemind alert`` commands, which list, acknowledge and silence alerts, and test receivers."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any

@@ -1,7 +1,5 @@
 """The ``hivemind audit`` command, which shows the audit log."""
 
-from __future__ import annotations
-
 import click
 
 from hivemind.cli.connection.session import Session, pass_session

@@ -1,7 +1,5 @@
 """The ``hivemind events`` command, which shows past cluster events and streams new ones."""
 
-from __future__ import annotations
-
 import json
 import re
 import time

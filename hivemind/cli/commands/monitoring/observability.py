@@ -1,7 +1,5 @@
 """The ``hivemind observability`` commands, which export metrics, traces and logs to other systems."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click

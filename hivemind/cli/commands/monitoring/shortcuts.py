@@ -1,7 +1,5 @@
 """The ``hivemind logs``, ``inspect`` and ``stats`` commands, which accept several resource types by name."""
 
-from __future__ import annotations
-
 import json
 import re
 import time

@@ -1,7 +1,5 @@
 """The ``hivemind status``, ``wait`` and ``version`` commands."""
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Sequence

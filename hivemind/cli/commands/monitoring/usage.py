@@ -1,7 +1,5 @@
 """The ``hivemind usage`` command, which shows CPU, memory and network usage over the last hours."""
 
-from __future__ import annotations
-
 import math
 import time
 from typing import Any

@@ -1,7 +1,5 @@
 """The ``hivemind address`` commands, which manage floating IP addresses."""
 
-from __future__ import annotations
-
 import click
 
 from hivemind.cli.commands.cluster.cloud import parse_key_value_pairs

@@ -1,7 +1,5 @@
 """The ``hivemind certificate`` commands, which upload, inspect, renew and delete TLS certificates."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any

@@ -4,8 +4,6 @@ It reads DER, PKCS #12 (``.pfx``), and keys with a passphrase. The conversion is
 never leaves this machine.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The ``hivemind domain`` commands, which add and remove app domains, and manage their maintenance pages."""
 
-from __future__ import annotations
-
 from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from functools import partial
 from pathlib import Path

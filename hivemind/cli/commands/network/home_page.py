@@ -4,8 +4,6 @@ The request is tunnelled through the API to the service, as with ``port-forward`
 a certificate.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """The ``hivemind overlay`` commands, which manage the network that connects the containers of all nodes."""
 
-from __future__ import annotations
-
 import click
 
 from consensus.model.overlay_network import Encryption

@@ -1,7 +1,5 @@
 """The ``hivemind service`` commands, which manage services and their load balancing."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The ``hivemind apply`` and ``hivemind delete`` commands, which apply and delete Kubernetes manifests."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The ``hivemind catalog`` commands, which install and upgrade stacks from app templates."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from functools import partial

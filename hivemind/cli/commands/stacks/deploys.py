@@ -1,7 +1,5 @@
 """The ``hivemind stack wait``, ``cancel``, ``history`` and ``rollback`` commands, for a stack's deploys."""
 
-from __future__ import annotations
-
 import math
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence

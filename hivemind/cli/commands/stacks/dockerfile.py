@@ -1,7 +1,5 @@
 """The ``hivemind stack dockerfile`` command, which prints or saves a project's generated Dockerfile."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

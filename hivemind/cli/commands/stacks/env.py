@@ -1,7 +1,5 @@
 """The ``hivemind env`` commands, which list, set, unset and import a stack's variables."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The ``hivemind set`` and ``unset`` commands, which change the saved settings of a stack's service."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any

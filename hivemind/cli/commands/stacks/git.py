@@ -1,7 +1,5 @@
 """The flags and ``hivemind stack`` commands for stacks that are deployed from a git repository."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Finds and waits for the build of a git stack, which precedes its deploy and may fail without one."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 import click

@@ -1,7 +1,5 @@
 """The ``--keep-secrets`` flag of the commands that roll back a stack."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The ``hivemind stack previews`` commands, which manage preview environments for pull requests."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click

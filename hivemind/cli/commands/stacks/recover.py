@@ -1,7 +1,5 @@
 """The ``stack recover`` command, which brings back a stack's lost volumes and host paths."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The ``hivemind rollback`` command, which undoes the last change to a stack, or rolls back a single app."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The ``hivemind stack run`` and ``compose run`` commands, which run a one-off container of a service."""
 
-from __future__ import annotations
-
 import math
 import os
 import sys

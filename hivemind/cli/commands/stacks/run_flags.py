@@ -1,7 +1,5 @@
 """The flags of ``docker compose run``, and how they turn a service's spec into a one-off app."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 from collections.abc import Mapping, Sequence

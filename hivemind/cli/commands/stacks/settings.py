@@ -1,7 +1,5 @@
 """Shared helpers for CLI commands that change a stack's settings and wait for the resulting deploy."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The ``hivemind stack`` commands, which deploy, inspect, stop and delete Compose projects."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from pathlib import Path

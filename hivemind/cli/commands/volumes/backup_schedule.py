@@ -1,7 +1,5 @@
 """The ``hivemind volume backup-schedule`` commands, which manage scheduled volume backups and restore them."""
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any

@@ -1,7 +1,5 @@
 """The ``hivemind volume update`` and ``volume promote`` commands, and the flags for volume replication."""
 
-from __future__ import annotations
-
 import sys
 from typing import TYPE_CHECKING, Any
 

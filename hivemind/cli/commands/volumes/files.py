@@ -3,8 +3,6 @@
 Encryption happens on this machine, so that the cluster never sees the passphrase.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, aclosing, suppress
 from pathlib import Path

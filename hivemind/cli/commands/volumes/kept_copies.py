@@ -1,7 +1,5 @@
 """The ``hivemind volume kept`` commands, which manage kept copies: volume data retained after replacement."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any

@@ -1,7 +1,5 @@
 """The ``hivemind volume move`` command, which moves a volume to another node and shows the progress."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 import click

@@ -1,7 +1,5 @@
 """Helpers for long-running API requests that copy volume data, and respond only when the copy is complete."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 import click

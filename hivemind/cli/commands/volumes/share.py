@@ -1,7 +1,5 @@
 """The ``hivemind volume share`` command, which makes a project's folder on a node the data of its volume."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click

@@ -1,7 +1,5 @@
 """The ``hivemind volume bind`` and ``separate`` commands, which decide what data a compose file's mount gets."""
 
-from __future__ import annotations
-
 import click
 
 from hivemind.cli.connection.session import Session, pass_session

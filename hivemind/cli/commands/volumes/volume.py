@@ -1,7 +1,5 @@
 """The ``hivemind volume`` commands, which create, list, delete, back up, restore and snapshot volumes."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Backs up a volume or a dump in restic's format: each pack, then its index file, and finally the snapshot."""
 
-from __future__ import annotations
-
 import secrets
 import time
 from collections.abc import AsyncIterator, Callable, Mapping

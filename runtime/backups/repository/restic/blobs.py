@@ -1,7 +1,5 @@
 """Reads, verifies and copies the blobs of a restic repository during one backup, restore or prune."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Collection, Iterable, Iterator
 from contextlib import asynccontextmanager, closing
 from pathlib import Path

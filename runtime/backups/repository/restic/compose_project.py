@@ -3,8 +3,6 @@
 The files contain secrets, so they are never written to disk unencrypted.
 """
 
-from __future__ import annotations
-
 import stat
 from collections.abc import Mapping
 

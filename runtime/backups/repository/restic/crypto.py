@@ -1,7 +1,5 @@
 """restic's encryption: AES-256 in counter mode, authenticated by Poly1305-AES."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import threading

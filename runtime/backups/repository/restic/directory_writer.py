@@ -5,8 +5,6 @@ deduplicates the unchanged pages of a database, and files that were moved or cop
 within a file.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Callable, Iterator, Mapping

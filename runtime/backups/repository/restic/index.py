@@ -5,8 +5,6 @@ tables: `saved.blobs` in the read-only file from `index_cache`, and `main.blobs`
 that this file lacks. Saved rows count only if `load_cached_packs` has found their index file in the listing.
 """
 
-from __future__ import annotations
-
 import sys
 import tempfile
 import threading

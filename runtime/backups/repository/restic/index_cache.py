@@ -8,8 +8,6 @@ The index is the only decrypted data in the cache, and a listing does not show w
 checksum includes the `identity` of the repository, and an index that was saved under another key counts as damaged.
 """
 
-from __future__ import annotations
-
 import hashlib
 import secrets
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Finds the restic snapshots that have lost blobs, and the packs that held those blobs."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 import trio

@@ -1,7 +1,5 @@
 """Lists the objects of a restic repository, and loads its index files."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 
 from runtime.backups.repository.restic import index_cache

@@ -3,8 +3,6 @@
 A pack holds encrypted blobs and ends with a list of them. Index files repeat those lists.
 """
 
-from __future__ import annotations
-
 import hashlib
 import io
 import struct

@@ -4,8 +4,6 @@ A pack is first marked, and is deleted only if a later listing shows that no nee
 docstring explains why this is safe against concurrent backups.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from contextlib import suppress
 

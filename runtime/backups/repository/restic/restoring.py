@@ -1,7 +1,5 @@
 """Restores a restic snapshot to a directory. After an interruption, it downloads only the missing blocks."""
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Callable, Iterable, Iterator

@@ -4,8 +4,6 @@
 incomplete recovery points have their own host. Paths are only labels: a restore creates the entries of the root tree.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 

@@ -3,8 +3,6 @@
 The iterators block, and raise StoreError.
 """
 
-from __future__ import annotations
-
 import tarfile
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import asynccontextmanager, suppress

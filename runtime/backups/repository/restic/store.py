@@ -4,8 +4,6 @@ In addition to restic's own folders there is `marks`, whose empty objects flag p
 not rely on.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

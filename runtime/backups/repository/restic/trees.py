@@ -3,8 +3,6 @@
 We write one entry per line, so that a directory with a million files can be read without holding them all in memory.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

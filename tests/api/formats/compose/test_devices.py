@@ -1,7 +1,5 @@
 """Tests the translation of GPU and CDI device requests in compose files."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

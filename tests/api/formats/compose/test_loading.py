@@ -4,8 +4,6 @@
 FOLDER for the path of the project.
 """
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

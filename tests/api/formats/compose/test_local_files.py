@@ -1,7 +1,5 @@
 """Tests how files in the project folder become configs, secrets and volumes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

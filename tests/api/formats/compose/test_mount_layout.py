@@ -1,7 +1,5 @@
 """Tests how project folder mounts become configs, volumes or volume subpaths, with their modes and warnings."""
 
-from __future__ import annotations
-
 import json
 from functools import partial
 from itertools import combinations, product

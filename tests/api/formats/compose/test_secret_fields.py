@@ -1,7 +1,5 @@
 """Tests that a secret variable in any field of a compose file gives the same container as a plain variable."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """Tests variable interpolation in compose files, and the parsing of env files."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

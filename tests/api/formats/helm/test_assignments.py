@@ -1,7 +1,5 @@
 """Tests the parsing of `--set` and related flags against the results of Helm 4.2."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

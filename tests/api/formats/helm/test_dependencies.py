@@ -1,7 +1,5 @@
 """Tests downloading missing subcharts, and packing chart folders into archives."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

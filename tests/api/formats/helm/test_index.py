@@ -1,7 +1,5 @@
 """Tests searching large Helm repository indexes without parsing them completely."""
 
-from __future__ import annotations
-
 import json
 import time
 from typing import Any

@@ -3,8 +3,6 @@
 https://helm.sh/docs/chart_template_guide/functions_and_pipelines/#using-the-lookup-function
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

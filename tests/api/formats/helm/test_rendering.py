@@ -3,8 +3,6 @@
 expected.yaml is the output of `helm template web shop -n blog --set …` with the values of `VALUES` (version 4).
 """
 
-from __future__ import annotations
-
 import io
 import tarfile
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests fetching charts from an HTTP repository and from a real OCI registry."""
 
-from __future__ import annotations
-
 from ipaddress import ip_network
 from pathlib import Path
 from types import SimpleNamespace

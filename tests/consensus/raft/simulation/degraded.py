@@ -7,8 +7,6 @@ leader is killed. If a voter has two-way links to a majority, writes must succee
     python -m tests.consensus.raft.simulation.degraded --voters 5 --samples 100
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import os

@@ -1,7 +1,5 @@
 """A disk in memory. Durable data survives a crash, and so may a part of the writes that were under way."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any

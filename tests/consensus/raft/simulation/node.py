@@ -1,7 +1,5 @@
 """One core with its disk and links, driven by the world's events."""
 
-from __future__ import annotations
-
 import random
 import types
 from collections.abc import Callable, Coroutine, Generator, Iterable

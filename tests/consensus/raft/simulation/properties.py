@@ -1,7 +1,5 @@
 """The safety properties in the Raft paper's figure 3, checked after every step at a constant cost."""
 
-from __future__ import annotations
-
 import zlib
 from typing import TYPE_CHECKING
 

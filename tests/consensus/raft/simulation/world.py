@@ -7,8 +7,6 @@ learners, change their voters, and transfer the leadership.
     python -m tests.consensus.raft.simulation.world --seeds 1000 [--first 0]
 """
 
-from __future__ import annotations
-
 import argparse
 import heapq
 import itertools

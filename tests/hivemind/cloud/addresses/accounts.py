@@ -4,8 +4,6 @@ The answers have the fields of hcloud-go's schema, of DigitalOcean's OpenAPI doc
 of EC2.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Mapping

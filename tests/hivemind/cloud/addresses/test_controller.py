@@ -1,7 +1,5 @@
 """Tests that the leader keeps a cloud address assigned to a healthy node. Uses real drivers and fake accounts."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

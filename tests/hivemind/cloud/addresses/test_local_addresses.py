@@ -1,7 +1,5 @@
 """Tests how a node configures a cloud address locally, in an isolated network namespace."""
 
-from __future__ import annotations
-
 import json
 import socket
 import subprocess

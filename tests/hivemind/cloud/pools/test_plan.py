@@ -1,7 +1,5 @@
 """Tests the scaling decisions of node pools. tests/sim/test_node_pools_sim.py covers them under virtual time."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

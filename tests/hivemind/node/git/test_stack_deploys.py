@@ -1,7 +1,5 @@
 """Tests how a node runs the stack deploy subprocess, using a script in its place."""
 
-from __future__ import annotations
-
 import os
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """Tests which address changes of a machine restart its daemon."""
 
-from __future__ import annotations
-
 import os
 from types import SimpleNamespace
 

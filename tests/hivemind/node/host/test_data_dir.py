@@ -1,7 +1,5 @@
 """Tests that a daemon deletes only its own files in its data-dir."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests the reported node facts for an engine without memory limits and for a resized machine."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import psutil

@@ -1,7 +1,5 @@
 """Tests the lock file that allows one daemon per data-dir, also after a crash."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -3,8 +3,6 @@
 `tests/integration/test_lost_server.py` uses two real clusters.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

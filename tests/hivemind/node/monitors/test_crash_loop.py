@@ -1,7 +1,5 @@
 """Tests the record of a daemon's crashes. `tests/sim/cluster/test_crash_loops.py` covers the consequences."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from hivemind.node.monitors.crash_loop import CRASH_RETENTION_S, FILE, record_clean_stop, record_start_and_list_crashes

@@ -1,7 +1,5 @@
 """Tests raising and resolving the alert about a lagging volume replica."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that each OOM kill raises the alert, which resolves on acknowledgement or after a day."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

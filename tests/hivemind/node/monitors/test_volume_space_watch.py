@@ -1,7 +1,5 @@
 """Tests the volume space alert: its thresholds, its message, and which directory is measured."""
 
-from __future__ import annotations
-
 import threading
 from pathlib import Path
 

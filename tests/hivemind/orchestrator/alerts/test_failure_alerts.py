@@ -1,7 +1,5 @@
 """Tests that alerts about apps, rollouts and nodes are raised once and resolved when the cause is gone."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

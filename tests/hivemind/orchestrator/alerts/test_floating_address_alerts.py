@@ -1,7 +1,5 @@
 """Tests the events and alerts that the leader derives from the nodes' floating address reports."""
 
-from __future__ import annotations
-
 import pytest
 
 from consensus import commands as c

@@ -1,7 +1,5 @@
 """Tests autoscaling: Kubernetes' rule (horizontal pod autoscaler, "Algorithm details") and Hivemind's additions."""
 
-from __future__ import annotations
-
 import math
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests that a failed deployment keeps the last log lines of its replicas."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

@@ -3,8 +3,6 @@
 test_reconcilers.py tests that the plan is idempotent.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from consensus import commands as c

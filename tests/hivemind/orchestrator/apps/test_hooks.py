@@ -1,7 +1,5 @@
 """Tests deployment hooks: when they run, how their result affects the deployment, and which output is kept."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

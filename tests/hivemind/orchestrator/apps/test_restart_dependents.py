@@ -1,7 +1,5 @@
 """Tests that apps with `restart` in `depends_on` restart only after their dependency is updated or restarted."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus import commands as c

@@ -1,7 +1,5 @@
 """Tests which secret and config versions a revision pins, and when an app is redeployed with newer ones."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from consensus import commands as c

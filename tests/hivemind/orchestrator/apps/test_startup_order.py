@@ -1,7 +1,5 @@
 """Tests the start order of apps (`depends_on`), and drains that respect `min_available`."""
 
-from __future__ import annotations
-
 import pytest
 
 from consensus import commands as c

@@ -1,7 +1,5 @@
 """Tests that responsive nodes that cannot start containers get no new tasks and are evacuated after a delay."""
 
-from __future__ import annotations
-
 import pytest
 
 from consensus import commands as c

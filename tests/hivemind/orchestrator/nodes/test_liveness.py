@@ -1,7 +1,5 @@
 """Tests when the leader marks a node as lost."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the selection of Raft voters."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

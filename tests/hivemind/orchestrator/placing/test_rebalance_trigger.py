@@ -1,7 +1,5 @@
 """Tests which apps the leader checks for rebalancing."""
 
-from __future__ import annotations
-
 from consensus import commands as c
 from hivemind.orchestrator.placing.rebalance_trigger import RebalanceTrigger
 from tests.consensus.making import Feed, spec

@@ -1,7 +1,5 @@
 """Tests that rebalancing moves one replica at a time to the currently best node, and terminates."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests when the leader starts, retries or skips a scheduled backup."""
 
-from __future__ import annotations
-
 from consensus import commands as c
 from consensus.model.backup import BackupSpec
 from consensus.model.mounts import VolumeMount

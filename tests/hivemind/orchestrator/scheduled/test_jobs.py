@@ -1,7 +1,5 @@
 """Tests the job and run reconcilers step by step. test_reconcilers.py tests that they are idempotent."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from consensus import commands as c

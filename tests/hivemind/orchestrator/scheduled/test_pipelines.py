@@ -1,7 +1,5 @@
 """Tests pipeline runs: node selection, completion, and which reports are accepted."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

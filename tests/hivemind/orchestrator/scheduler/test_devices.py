@@ -1,7 +1,5 @@
 """Tests scheduling GPUs and CDI devices as node resources."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

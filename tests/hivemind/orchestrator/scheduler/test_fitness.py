@@ -1,7 +1,5 @@
 """Tests that the scheduler avoids nodes with the wrong architecture or an occupied host port."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

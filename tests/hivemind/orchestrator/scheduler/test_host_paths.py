@@ -1,7 +1,5 @@
 """Tests that containers with host path mounts are scheduled on nodes that have those paths."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

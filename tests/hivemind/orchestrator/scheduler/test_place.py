@@ -1,7 +1,5 @@
 """Tests task placement against a reference scheduler that checks every node for every task."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests service affinity scores, by replica location and by network coordinates."""
 
-from __future__ import annotations
-
 import pytest
 
 from consensus import commands as c

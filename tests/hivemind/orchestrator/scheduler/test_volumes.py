@@ -1,7 +1,5 @@
 """Tests that new volumes are placed on the node of the other volumes that their apps mount."""
 
-from __future__ import annotations
-
 import pytest
 
 from consensus import commands as c

@@ -1,7 +1,5 @@
 """Tests how the repository distinguishes a damaged object from a store outage."""
 
-from __future__ import annotations
-
 import os
 import random
 

@@ -1,7 +1,5 @@
 """Tests that a large backup completes on an unreliable store and uploads little data twice."""
 
-from __future__ import annotations
-
 import os
 import random
 import time

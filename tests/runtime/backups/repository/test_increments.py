@@ -1,7 +1,5 @@
 """Tests that every backup of a sequence restores exactly, and unchanged files are not opened."""
 
-from __future__ import annotations
-
 import os
 import random
 import sys

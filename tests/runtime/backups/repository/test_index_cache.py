@@ -1,7 +1,5 @@
 """Tests the local index cache, which avoids loading index files and never changes results."""
 
-from __future__ import annotations
-
 import os
 import random
 import shutil

@@ -1,7 +1,5 @@
 """Tests a location into which the objects of two repositories, with different keys, were copied."""
 
-from __future__ import annotations
-
 import shutil
 from contextlib import aclosing
 

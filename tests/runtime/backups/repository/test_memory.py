@@ -1,7 +1,5 @@
 """Tests that backup and restore memory use is nearly independent of the volume size."""
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests that pinned recovery points survive pruning and deletion requests."""
 
-from __future__ import annotations
-
 import pytest
 
 from consensus.model.recovery_point import NoSuchPoint, PointRetention

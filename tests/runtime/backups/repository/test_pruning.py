@@ -1,7 +1,5 @@
 """Tests that pruning deletes only expired or failed backups, and scans a large stack's trees once a day."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import random

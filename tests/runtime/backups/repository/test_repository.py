@@ -1,7 +1,5 @@
 """Tests that every listed recovery point restores exactly after changes, pruning, interruptions and damage."""
 
-from __future__ import annotations
-
 import errno
 import io
 import itertools

@@ -1,7 +1,5 @@
 """Tests compatibility with restic's repository format, deduplication, and containment of damage."""
 
-from __future__ import annotations
-
 import io
 import os
 import random

@@ -1,7 +1,5 @@
 """Tests that recovery points stay restorable, also by restic, when a backup or prune is killed or paused."""
 
-from __future__ import annotations
-
 import errno
 import itertools
 import os

@@ -1,7 +1,5 @@
 """Tests which files of an archive are sent to a build. tests/compared/test_build_keys.py uses real engines."""
 
-from __future__ import annotations
-
 import io
 import tarfile
 from collections.abc import Mapping

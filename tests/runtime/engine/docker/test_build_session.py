@@ -1,7 +1,5 @@
 """Tests the build session with a gRPC client like BuildKit's. tests/e2e/test_base_images.py uses real engines."""
 
-from __future__ import annotations
-
 import pytest
 from h2.connection import H2Connection
 from h2.events import DataReceived, ResponseReceived, TrailersReceived

@@ -1,7 +1,5 @@
 """Tests the cgroup limits of BuildKit steps, for cgroup v1 and v2 and both Docker cgroup drivers."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Tests the conversion of BuildKit messages into a build log."""
 
-from __future__ import annotations
-
 import base64
 from typing import Any
 

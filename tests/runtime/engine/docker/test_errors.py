@@ -1,7 +1,5 @@
 """Tests the mapping of Docker errors to engine errors."""
 
-from __future__ import annotations
-
 import pytest
 
 from runtime.engine.docker.errors import strip_socket_addresses, translate_docker_errors

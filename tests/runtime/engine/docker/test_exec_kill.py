@@ -1,7 +1,5 @@
 """Tests killing an exec command after its timeout, on a slow engine and without leaving orphans."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import AsyncIterator, Sequence

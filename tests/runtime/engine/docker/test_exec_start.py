@@ -1,7 +1,5 @@
 """Tests the limit of the wait for a frozen container. `test_frozen_containers.py` uses a real engine."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests recovery of log lines that an engine skips when a follower reads slowly."""
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections.abc import AsyncIterator, Sequence

@@ -1,7 +1,5 @@
 """Tests entering a real container that Hivemind has frozen, or that a person has paused."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any

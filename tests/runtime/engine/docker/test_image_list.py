@@ -1,7 +1,5 @@
 """Tests listing images while other programs remove some. The error is that of Docker 28.5 with the containerd store."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

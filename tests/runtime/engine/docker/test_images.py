@@ -1,7 +1,5 @@
 """Tests tag lookups in a registry and pulls by digest, with a real engine."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import AsyncIterator, Iterator
 from contextlib import suppress

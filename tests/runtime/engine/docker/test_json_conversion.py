@@ -1,7 +1,5 @@
 """Tests conversion between the engine interface's types and the documents of Docker's API."""
 
-from __future__ import annotations
-
 import pytest
 
 from runtime.engine.base import ContainerSpec, LogRotation, Mount

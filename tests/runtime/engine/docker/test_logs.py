@@ -1,7 +1,5 @@
 """Tests joining a container's log messages into lines."""
 
-from __future__ import annotations
-
 import pytest
 
 from runtime.container_access import LogLine

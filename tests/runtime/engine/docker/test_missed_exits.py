@@ -1,7 +1,5 @@
 """Tests detection of containers that Docker lists as running although their process has exited."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the creation of container networks on several Docker versions."""
 
-from __future__ import annotations
-
 from typing import Any, cast
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the pause image, whose containers hold a replica's network namespace."""
 
-from __future__ import annotations
-
 import platform
 import subprocess
 from contextlib import asynccontextmanager

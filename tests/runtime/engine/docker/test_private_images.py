@@ -1,7 +1,5 @@
 """Tests authenticated pulls and lookups by a real engine, against Debian's registry server."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import AsyncIterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests resolving a tag to its digest as on Docker Hub: with an anonymous token and without a manifest GET."""
 
-from __future__ import annotations
-
 from functools import partial
 from unittest.mock import patch
 

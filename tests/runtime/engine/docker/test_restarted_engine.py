@@ -1,7 +1,5 @@
 """Tests container exits during a Docker restart, when systemd's docker.socket makes requests wait instead of fail."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests both BuildKit session transports, with a real engine behind a proxy that refuses one or both."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import re

@@ -1,7 +1,5 @@
 """Tests that OpenSSH's client gets valid signatures from a build's SSH agent."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests the statistics of a real container when the engine reports no memory usage."""
 
-from __future__ import annotations
-
 import secrets
 
 import pytest

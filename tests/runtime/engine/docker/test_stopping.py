@@ -3,8 +3,6 @@
 PostgreSQL's image sets SIGINT: on SIGTERM, the server would wait for its clients until it is killed.
 """
 
-from __future__ import annotations
-
 import random
 from types import ModuleType
 

@@ -1,7 +1,5 @@
 """Tests decoding of chunked bodies (RFC 9112, 7.1) without h11, from reads of any size."""
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

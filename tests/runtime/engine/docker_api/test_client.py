@@ -1,7 +1,5 @@
 """Tests the Docker API client against a real engine, under trio and asyncio."""
 
-from __future__ import annotations
-
 import random
 from types import ModuleType
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests the Docker API client against misbehaving engines, under trio and asyncio."""
 
-from __future__ import annotations
-
 import re
 import socket
 import threading

@@ -1,7 +1,5 @@
 """Tests that any malformed engine response yields a value or an EngineError, and never crashes the daemon."""
 
-from __future__ import annotations
-
 import copy
 import json
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """Tests the multiplexed stream format of the Engine API's "Attach to a container", from reads of any size."""
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

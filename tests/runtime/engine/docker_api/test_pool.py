@@ -1,7 +1,5 @@
 """Tests the connection pool: only clean connections are reused, and none is leaked."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress

@@ -1,7 +1,5 @@
 """Tests that tasks listening on a machine's old address are restarted on its new one."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests CPU limits with cgroup v1 and v2."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from runtime.engine.process.cpu_cgroups import CpuLimitCgroups

@@ -1,7 +1,5 @@
 """Tests reading the process shim's rotated log files."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

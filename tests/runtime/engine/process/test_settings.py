@@ -1,7 +1,5 @@
 """Tests which container settings the process engine applies, ignores or rejects."""
 
-from __future__ import annotations
-
 import resource
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests how the shim finds the processes of its task."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

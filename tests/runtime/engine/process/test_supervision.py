@@ -1,7 +1,5 @@
 """Tests the process engine's shims, and that tasks survive a daemon restart."""
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

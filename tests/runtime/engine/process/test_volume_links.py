@@ -1,7 +1,5 @@
 """Tests the symlinks to mounts in a task's directory, which the task's user can modify."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A cluster state with services, apps and running tasks, for tests of DNS."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from consensus import commands as c

@@ -1,7 +1,5 @@
 """Tests DNS resolution for stacks, Kubernetes Services and each `endpoint_mode`."""
 
-from __future__ import annotations
-
 import dns.message
 import pytest
 import trio

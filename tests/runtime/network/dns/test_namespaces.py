@@ -1,7 +1,5 @@
 """Tests DNS resolution of service names that exist in several namespaces."""
 
-from __future__ import annotations
-
 import dns.message
 import pytest
 import trio

@@ -1,7 +1,5 @@
 """Tests DNS responses to queries for cluster names."""
 
-from __future__ import annotations
-
 from collections.abc import Set
 
 import dns.flags

@@ -1,7 +1,5 @@
 """Tests the DNS server over real sockets, queried with dnspython and `dig`."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

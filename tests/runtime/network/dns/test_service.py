@@ -1,7 +1,5 @@
 """Tests which DNS resolvers new containers get, depending on whether the node's resolver is running."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 from msgspec.structs import replace

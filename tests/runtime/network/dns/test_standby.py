@@ -1,7 +1,5 @@
 """Tests the real DNS standby process on loopback, with in-process resolvers that stop and start like daemons."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Tests that the DNS standby's copy of the state yields the same responses as the daemon's."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests DNS forwarding to the machine's upstream resolvers, including failover and search domains."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import dns.flags

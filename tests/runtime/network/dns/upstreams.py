@@ -1,7 +1,5 @@
 """Fake upstream resolvers on loopback, which can fail in the ways that real ones do."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager

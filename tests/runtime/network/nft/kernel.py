@@ -1,7 +1,5 @@
 """Containers as network namespaces behind a node that has the real packet rules, and the packets between them."""
 
-from __future__ import annotations
-
 import ipaddress
 import os
 import socket

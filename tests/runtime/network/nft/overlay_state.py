@@ -1,7 +1,5 @@
 """A State with two nodes in the overlay, and apps whose replicas have overlay addresses."""
 
-from __future__ import annotations
-
 import msgspec
 from msgspec.structs import replace
 

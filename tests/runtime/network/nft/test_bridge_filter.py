@@ -1,7 +1,5 @@
 """Tests bridge settings against a fake /sys/class/net, and hairpin mode against the real kernel."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

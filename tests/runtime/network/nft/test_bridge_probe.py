@@ -1,7 +1,5 @@
 """Tests the probe that detects whether a real bridge filters packets, in a private network namespace."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 

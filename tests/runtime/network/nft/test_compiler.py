@@ -1,7 +1,5 @@
 """Tests the nftables rule compiler: full rulesets, incremental changes, and acceptance by the real kernel."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Tests conntrack cleanup for removed and stopping backends, in a network namespace with real rules."""
 
-from __future__ import annotations
-
 import ipaddress
 import json
 import select

@@ -1,7 +1,5 @@
 """Tests when nftables rules are applied: after a daemon start, and after another program flushes them."""
 
-from __future__ import annotations
-
 import math
 import subprocess
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Tests that no stored text can break the nftables ruleset, expose a container or alter another object's rules."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import zlib

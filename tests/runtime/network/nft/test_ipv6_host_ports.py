@@ -1,7 +1,5 @@
 """Tests IPv6 clients of `host` mode ports, in network namespaces with real rules."""
 
-from __future__ import annotations
-
 import json
 import os
 import select

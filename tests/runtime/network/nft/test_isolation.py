@@ -1,7 +1,5 @@
 """Tests the packet rules for network isolation against a reference model of allowed connections."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests rulesets with many ports: netlink messages never overflow, and the kernel routes each port to its backend."""
 
-from __future__ import annotations
-
 import select
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """Tests the bridge probe while the engine replaces a bridge left by an earlier cluster."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import shlex

@@ -1,7 +1,5 @@
 """Tests that networks and policies apply from a container's first packet, with the real kernel."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 
 import pytest

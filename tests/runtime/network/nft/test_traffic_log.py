@@ -1,7 +1,5 @@
 """Tests parsing of the kernel's packet log messages: recorded, random and live."""
 
-from __future__ import annotations
-
 import struct
 import subprocess
 import sys

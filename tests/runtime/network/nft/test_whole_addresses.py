@@ -1,7 +1,5 @@
 """Tests virtual addresses that forward all ports to replicas, in the compiler and in the real kernel."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 from contextlib import ExitStack

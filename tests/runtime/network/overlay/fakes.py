@@ -1,7 +1,5 @@
 """A kernel and its iptables made of dictionaries and lists, and overlay plans, for tests."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import assert_never
 

@@ -1,7 +1,5 @@
 """Tests that the address ranges of a new cluster do not collide with the machine's own networks."""
 
-from __future__ import annotations
-
 import pytest
 
 from runtime.network.overlay.address_ranges import HostNetwork, choose_ranges

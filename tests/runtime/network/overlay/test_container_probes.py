@@ -1,7 +1,5 @@
 """Tests connectivity probes from inside a container, simulated by a network namespace with a veth link."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Iterator

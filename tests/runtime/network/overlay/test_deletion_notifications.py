@@ -1,7 +1,5 @@
 """Tests which netlink notifications of the real kernel count as deletions of overlay objects."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """Tests probes that decide whether a node is reachable directly, without the tunnel."""
 
-from __future__ import annotations
-
 from runtime.network.overlay.direct_probes import MAX_MISSES, PROBES_PER_ROUND, DirectProbes
 from runtime.network.overlay.plan import Peer
 

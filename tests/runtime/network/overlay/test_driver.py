@@ -1,7 +1,5 @@
 """Tests the overlay network driver with a fake kernel and a fake engine, under virtual time."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager
 

@@ -1,7 +1,5 @@
 """Tests that Docker's iptables rules are restored after another program deleted them."""
 
-from __future__ import annotations
-
 import pytest
 
 from runtime.network.overlay import iptables_rules

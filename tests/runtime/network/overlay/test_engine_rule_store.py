@@ -1,7 +1,5 @@
 """Tests that saved copies of the engine's iptables rules stay valid until the machine reboots."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests with the real kernel that DOCKER-USER restricts outside machines, but not the overlay between nodes."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """Tests that connections are marked only while the restrictions of DOCKER-USER are in force."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

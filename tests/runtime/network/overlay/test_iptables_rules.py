@@ -1,7 +1,5 @@
 """Tests that missing iptables rules are added, existing ones stay, and all can be removed."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

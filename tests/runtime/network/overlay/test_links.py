@@ -1,7 +1,5 @@
 """Tests that packets of every size cross the tunnel between two nodes over links of any MTU, in the real kernel."""
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

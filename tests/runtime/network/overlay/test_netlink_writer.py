@@ -1,7 +1,5 @@
 """Tests netlink changes to the real kernel in a network namespace, and reading the state back."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

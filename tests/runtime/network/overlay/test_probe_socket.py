@@ -1,7 +1,5 @@
 """Tests the overlay probe socket over loopback."""
 
-from __future__ import annotations
-
 import socket
 
 import trio

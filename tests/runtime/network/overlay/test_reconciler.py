@@ -1,7 +1,5 @@
 """Tests the overlay's desired network state and the changes that converge to it."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

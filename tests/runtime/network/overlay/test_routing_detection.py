@@ -1,7 +1,5 @@
 """Tests detection of firewalls that allowed other machines to route to containers before version 0.9."""
 
-from __future__ import annotations
-
 import pytest
 
 from runtime.network.overlay.routing_detection import may_accept_routed_packets

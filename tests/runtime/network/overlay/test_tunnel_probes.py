@@ -1,7 +1,5 @@
 """Tests which nodes are probed through the overlay, and how unresponsive ones are reported."""
 
-from __future__ import annotations
-
 from collections import Counter
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """Tests WireGuard configuration, parsing of `wg` output, and the node's key pair."""
 
-from __future__ import annotations
-
 import base64
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests that archives restore every byte, mode, owner and link, and incomplete ones are rejected."""
 
-from __future__ import annotations
-
 import errno
 import gzip
 import io

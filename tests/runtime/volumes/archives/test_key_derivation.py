@@ -1,7 +1,5 @@
 """Tests that keys are derived one at a time, only once, and outside the daemon's process."""
 
-from __future__ import annotations
-
 import os
 import threading
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Tests database dumps and their restores, with real shell commands on the process engine."""
 
-from __future__ import annotations
-
 import gzip
 import io
 import random

@@ -1,7 +1,5 @@
 """Tests incremental volume backups: the stored data, restores, and when a new backup chain starts."""
 
-from __future__ import annotations
-
 import io
 import os
 import random

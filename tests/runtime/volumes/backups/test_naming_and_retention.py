@@ -1,7 +1,5 @@
 """Tests names of backups, and their retention by count and age, compared with a simple model."""
 
-from __future__ import annotations
-
 from hypothesis import given, settings
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """Tests that a node runs each scheduled backup once and reports the result."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

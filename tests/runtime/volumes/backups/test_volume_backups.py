@@ -1,7 +1,5 @@
 """Tests scheduled volume backups to a directory and to an S3 store (a moto server)."""
 
-from __future__ import annotations
-
 import io
 import ipaddress
 import logging

@@ -1,7 +1,5 @@
 """Tests that a volume's directory is replaced atomically."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Tests copying between volumes of a real Docker engine, including those created for an image's `VOLUME`."""
 
-from __future__ import annotations
-
 import os
 from typing import Any
 

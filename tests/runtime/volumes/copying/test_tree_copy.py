@@ -1,7 +1,5 @@
 """Tests multi-pass directory copies: the copy equals its source after a pass without concurrent changes."""
 
-from __future__ import annotations
-
 import mmap
 import os
 import shutil

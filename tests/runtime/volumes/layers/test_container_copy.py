@@ -1,7 +1,5 @@
 """Tests copying a stopped container's directory into a volume of a real engine, with and without root."""
 
-from __future__ import annotations
-
 import pytest
 
 from runtime import labels

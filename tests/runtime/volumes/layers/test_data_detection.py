@@ -1,7 +1,5 @@
 """Tests detection of user data in a container's writable layer."""
 
-from __future__ import annotations
-
 from posixpath import dirname
 
 import pytest

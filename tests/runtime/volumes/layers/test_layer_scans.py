@@ -1,7 +1,5 @@
 """Tests that scans of a container's writable layer are bounded, run on demand and do not block callers."""
 
-from __future__ import annotations
-
 import json
 import math
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Tests which of a PHP site's files are saved, and that their copy is exact."""
 
-from __future__ import annotations
-
 import io
 import os
 import random

@@ -1,7 +1,5 @@
 """Machines with real pools that copy volumes to each other. The test plays the leader, and the network between them."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import stat

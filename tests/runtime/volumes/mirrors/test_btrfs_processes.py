@@ -1,7 +1,5 @@
 """Tests the formatting of `btrfs` errors in alerts."""
 
-from __future__ import annotations
-
 from runtime.volumes.mirrors.btrfs_processes import build_btrfs_error
 
 

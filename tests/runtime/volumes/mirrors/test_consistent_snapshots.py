@@ -1,7 +1,5 @@
 """Tests crash-consistent snapshots of several volumes while a program writes to them."""
 
-from __future__ import annotations
-
 import os
 import threading
 from contextlib import ExitStack, asynccontextmanager

@@ -1,7 +1,5 @@
 """Tests detection and repair of corrupt blocks in replicated volumes on real pools."""
 
-from __future__ import annotations
-
 import errno
 import itertools
 import mmap

@@ -1,7 +1,5 @@
 """Tests that a pool rolled back to an earlier state, as by a VM snapshot, overwrites no newer data."""
 
-from __future__ import annotations
-
 import subprocess
 
 from hypothesis import given

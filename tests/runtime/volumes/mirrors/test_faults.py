@@ -1,7 +1,5 @@
 """Tests volume replication between real pools under network failures, crashes, full disks and power cuts."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import struct

@@ -1,7 +1,5 @@
 """Tests an hour of incremental replication between two real pools. HIVEMIND_INCREMENTS_SECONDS sets the duration."""
 
-from __future__ import annotations
-
 import os
 import random
 import shutil

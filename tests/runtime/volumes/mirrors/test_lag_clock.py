@@ -1,7 +1,5 @@
 """Tests that replication lag is never underestimated, however the replica's clocks change."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

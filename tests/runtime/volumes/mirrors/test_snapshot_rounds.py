@@ -1,7 +1,5 @@
 """Tests snapshot-based volume replication between real pools."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from functools import partial

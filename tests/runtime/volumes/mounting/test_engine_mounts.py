@@ -1,7 +1,5 @@
 """Tests mounts and volume options of the engine, for each type of volume."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests how a node checks which host paths of apps exist."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from runtime.volumes.mounting.host_paths import _map_path_existence

@@ -4,8 +4,6 @@ The race: an app is scaled up while its volume is being restored. Docker mounts 
 container starts. So a container that started before the end of the restore kept the old data, and its writes were lost.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

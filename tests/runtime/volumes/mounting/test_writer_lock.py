@@ -4,8 +4,6 @@ A regression: PostgreSQL was deleted and deployed again, and for the 10 s of its
 data directory.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

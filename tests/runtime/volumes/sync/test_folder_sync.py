@@ -1,7 +1,5 @@
 """Tests that syncing a client's folder into a volume applies its edits and preserves files written by containers."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import os

@@ -1,7 +1,5 @@
 """The command line of the test of project edits: `scripts/sim edits --help`."""
 
-from __future__ import annotations
-
 import tests.support.simulated.wall_clock  # noqa: F401
 
 # isort: split

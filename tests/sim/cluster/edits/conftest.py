@@ -1,7 +1,5 @@
 """The fixtures for tests that deploy from folders on a single node."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

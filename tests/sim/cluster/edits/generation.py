@@ -1,7 +1,5 @@
 """Random sequences of edits, their text, and how a failing one is shortened."""
 
-from __future__ import annotations
-
 import itertools
 import random
 from collections.abc import Callable, Iterator

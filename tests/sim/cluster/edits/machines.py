@@ -4,8 +4,6 @@ The server is node 1. Its disk is a real directory, which the daemons of the oth
 paths lead to disks of their own. Every node has the same empty host paths, as servers have ``/media``.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import posixpath

@@ -15,8 +15,6 @@ renamed it inside that mount.
 One folder under two stack names has separate data, so there the rows of the other stack are forbidden.
 """
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace

@@ -5,8 +5,6 @@ Paths are those on the server: projects are in ``/home``, and host paths in ``/h
 be removed from a sequence.
 """
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace

@@ -12,8 +12,6 @@ Besides the edits of `projects`, a sequence has these steps:
 CHOICE selects among the alternatives of a refusal: a number, or a word of the command, such as `bind`.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 import subprocess

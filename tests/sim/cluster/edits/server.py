@@ -1,7 +1,5 @@
 """A simulated node on which a user deploys projects from folders."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import re

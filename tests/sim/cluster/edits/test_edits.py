@@ -1,7 +1,5 @@
 """Tests regression sequences and a few random sequences of project edits. `scripts/sim edits` runs more."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.sim.cluster.edits.generation import Steps, draw_steps, format_steps, parse_steps

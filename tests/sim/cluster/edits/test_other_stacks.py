@@ -1,7 +1,5 @@
 """Tests project folders that several stacks use: same-named projects, second stacks of a project, and host paths."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Tests that a folder that becomes read-only keeps the files that another copy of the project lacks."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.sim.cluster.edits.projects import HOME

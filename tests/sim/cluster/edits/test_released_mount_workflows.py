@@ -1,7 +1,5 @@
 """Tests that the one-volume-per-written-folder rule accepts the mount workflows of released versions."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import chdir

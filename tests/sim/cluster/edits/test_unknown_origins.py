@@ -1,7 +1,5 @@
 """Tests the deploys that concern a stack whose folder is not recorded, as after an upgrade from version 0.8.0."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

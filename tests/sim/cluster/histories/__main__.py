@@ -1,7 +1,5 @@
 """The command line of the history test: `scripts/sim histories --help`."""
 
-from __future__ import annotations
-
 import tests.support.simulated.wall_clock  # noqa: F401
 
 # isort: split

@@ -5,8 +5,6 @@ a step asks for. Changes of settings run through the real command line. The othe
 follow a log, so the history's own commands send their requests.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A serving stack keeps serving, or returns in bounded time wherever the manual promises that."""
 
-from __future__ import annotations
-
 import itertools
 
 import trio

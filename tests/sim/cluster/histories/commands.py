@@ -1,7 +1,5 @@
 """The user's commands. Each sends its requests, and follows its operation to the end."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass

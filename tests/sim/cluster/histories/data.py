@@ -1,7 +1,5 @@
 """A volume has one writer, and acknowledged rows disappear only by a person's decision or within a reported loss."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from dataclasses import dataclass
 

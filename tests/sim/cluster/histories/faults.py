@@ -1,7 +1,5 @@
 """The faults that histories draw. Each lasts until `heal`, and at most one takes a node away, so a quorum remains."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 

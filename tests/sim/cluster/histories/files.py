@@ -5,8 +5,6 @@ which their service adds one file after the other. `files-are-shared`: they see 
 separated them, or an alert reports the split.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from dataclasses import dataclass
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Histories to run: random ones from a seed, and each command in each phase and leftover state."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace

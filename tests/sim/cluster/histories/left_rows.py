@@ -1,7 +1,5 @@
 """The one check that reads the stored state. No route lists all tables, so the model cannot see what is left there."""
 
-from __future__ import annotations
-
 from consensus.store.state import State
 from consensus.store.tables import TABLES, find_namespace
 from tests.sim.cluster.histories.commands import CLONE

@@ -1,7 +1,5 @@
 """A migration is not killed, cut off from its database, doubled, or run from a rejected or old version."""
 
-from __future__ import annotations
-
 from tests.sim.cluster.histories.project import STACK
 from tests.sim.cluster.histories.record import Container, Effect, Operation, Record
 from tests.sim.cluster.histories.saved import FLAVOR, KEY

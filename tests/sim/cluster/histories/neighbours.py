@@ -5,8 +5,6 @@ Both projects are on node 1, from where the real command line deploys them. With
 have copies, `photos` then also has a replicated volume, which takes it along to another node.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

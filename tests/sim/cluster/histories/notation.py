@@ -17,8 +17,6 @@ Each step is a command (see `commands` and `faults`), or one of these:
 | `settle` | as `heal`, then until all operations have ended, and then checks the stack |
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 

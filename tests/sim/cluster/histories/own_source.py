@@ -4,8 +4,6 @@ As the manual says, each deploy may run the migration again, and starts the serv
 mounts a secret that a rollback has left at an earlier version, the deploy writes it again, which restarts its users.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 

@@ -1,7 +1,5 @@
 """`pause-holds`: a paused worker or cron job stays stopped, and the status names it, until a command resumes it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.sim.cluster.histories.project import EXTENSIONS, STACK

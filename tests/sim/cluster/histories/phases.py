@@ -1,7 +1,5 @@
 """The phases that `until` waits for, as the user sees them."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 
 import trio

@@ -4,8 +4,6 @@
 version, and `db` only if an edit says so. A container learns its role and version from its command.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any

@@ -1,7 +1,5 @@
 """What the user, the containers and the client have seen in a history. Times are simulated seconds."""
 
-from __future__ import annotations
-
 import enum
 import math
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Runs one history on a new cluster: its first deploy and backup, its steps, and its closing sequence."""
 
-from __future__ import annotations
-
 import random
 import tempfile
 import time

@@ -1,7 +1,5 @@
 """The model of which settings the stack may have, from the user's commands and their reported results alone."""
 
-from __future__ import annotations
-
 import itertools
 
 from tests.sim.cluster.histories.project import DATABASES, WRONG

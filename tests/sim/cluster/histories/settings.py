@@ -1,7 +1,5 @@
 """A setting stays until the user undoes it. The services have it, or the status says that they do not."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

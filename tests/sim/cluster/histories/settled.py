@@ -1,7 +1,5 @@
 """Once all operations have ended, their results and the stack's status are true, and a removal leaves nothing."""
 
-from __future__ import annotations
-
 import itertools
 import math
 

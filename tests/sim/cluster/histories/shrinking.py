@@ -1,7 +1,5 @@
 """Shortens a history while it keeps failing in the same way."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 

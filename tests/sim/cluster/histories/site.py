@@ -1,7 +1,5 @@
 """The programs of the stack's containers, and the client that writes through them. Both report to the checks."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path, PurePath

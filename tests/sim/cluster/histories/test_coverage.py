@@ -1,7 +1,5 @@
 """Tests the random history generator: coverage of write routes, independence of the product, shrinking and replay."""
 
-from __future__ import annotations
-
 import ast
 from dataclasses import replace
 from itertools import product

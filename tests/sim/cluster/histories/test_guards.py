@@ -1,7 +1,5 @@
 """Tests that the history invariants can fail: with each product guard disabled in turn, a history must fail."""
 
-from __future__ import annotations
-
 import pkgutil
 
 import pytest

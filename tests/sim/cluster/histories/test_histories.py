@@ -1,7 +1,5 @@
 """Tests cluster invariants on regression histories and a few random ones. `scripts/sim histories` runs more."""
 
-from __future__ import annotations
-
 import re
 from itertools import product
 

@@ -1,7 +1,5 @@
 """The administrator, who sees and changes the cluster only through its API."""
 
-from __future__ import annotations
-
 import itertools
 import time
 from collections.abc import AsyncIterator, Callable, Mapping

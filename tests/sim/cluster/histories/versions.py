@@ -1,7 +1,5 @@
 """The model of which version the stack may have, from the user's commands and their reported results alone."""
 
-from __future__ import annotations
-
 from tests.sim.cluster.histories.record import Effect, Operation, Record
 
 _CHANGES = Effect.DEPLOYS | Effect.RESTORES

@@ -1,7 +1,5 @@
 """Tests the translation of compose services with a schedule into jobs."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

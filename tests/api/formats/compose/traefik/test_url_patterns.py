@@ -1,7 +1,5 @@
 """Tests Traefik URL patterns against Python's `re`, which agrees with Go on this subset."""
 
-from __future__ import annotations
-
 import random
 import re
 from collections import Counter
