@@ -2,14 +2,12 @@
 
 from collections.abc import Generator, Iterable, Iterator
 from itertools import islice
-from typing import TypeVar
 
-T = TypeVar("T")
-Steps = Generator[None, None, T]
+type Steps[T] = Generator[None, None, T]
 _ITEMS_PER_STEP = 1000
 
 
-def split_work(items: Iterable[T], *, weight: int = 1) -> Iterator[list[T]]:
+def split_work[T](items: Iterable[T], *, weight: int = 1) -> Iterator[list[T]]:
     """Split `items` into chunks that each take one step to process.
 
     `weight` is the work per item, in units of about 3 microseconds.
@@ -19,7 +17,7 @@ def split_work(items: Iterable[T], *, weight: int = 1) -> Iterator[list[T]]:
         yield piece
 
 
-def run_steps_to_completion(steps: Steps[T]) -> T:
+def run_steps_to_completion[T](steps: Steps[T]) -> T:
     """Run all steps without pausing, and return the result."""
     while True:
         try:

@@ -2,13 +2,9 @@
 
 from collections.abc import Callable
 from functools import wraps
-from typing import ParamSpec, TypeVar
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
-def accept_former(**present_by_former: str) -> Callable[[Callable[P, T]], Callable[P, T]]:
+def accept_former[**P, T](**present_by_former: str) -> Callable[[Callable[P, T]], Callable[P, T]]:
     """Return a decorator that makes a function accept keyword arguments under their old names too."""
 
     def decorate(function: Callable[P, T]) -> Callable[P, T]:

@@ -4,9 +4,7 @@ The caller supplies the generator, so that a seed reproduces a simulation.
 """
 
 from collections.abc import MutableSequence, Sequence
-from typing import Any, Protocol, TypeVar
-
-T = TypeVar("T")
+from typing import Any, Protocol
 
 
 class Randomness(Protocol):
@@ -14,5 +12,5 @@ class Randomness(Protocol):
 
     def random(self) -> float: ...
     def randrange(self, start: int, /) -> int: ...
-    def sample(self, population: Sequence[T], k: int) -> list[T]: ...
+    def sample[T](self, population: Sequence[T], k: int) -> list[T]: ...
     def shuffle(self, x: MutableSequence[Any]) -> None: ...

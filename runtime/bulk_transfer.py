@@ -11,13 +11,12 @@ import socket
 import time
 from abc import abstractmethod
 from collections.abc import AsyncIterator, Callable, Generator
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import trio
 
 from runtime.read_coalescing import wait_for_bytes
 
-T = TypeVar("T")
 Bytes = bytes | bytearray | memoryview
 
 _THREAD_WAIT_S = 0.2
@@ -42,14 +41,14 @@ class SocketWait(NamedTuple):
     idle_s: float = math.inf
 
 
-Steps = Generator[SocketWait, None, T]
+type Steps[T] = Generator[SocketWait, None, T]
 """A transfer, as a generator that yields before each read and whenever a send would block.
 
 It may be resumed in a different thread after each yield.
 """
 
 
-class BulkChunks(AsyncIterator[T]):
+class BulkChunks[T](AsyncIterator[T]):
     """An async iterator of data chunks that can alternatively be drained in a worker thread."""
 
     @abstractmethod
@@ -57,7 +56,7 @@ class BulkChunks(AsyncIterator[T]):
         """Pass all remaining chunks to `take`. Raises the errors of both the source and `take`."""
 
 
-async def run_transfer_in_threads(steps: Steps[T]) -> T:
+async def run_transfer_in_threads[T](steps: Steps[T]) -> T:
     """Run `steps` in worker threads and return its result.
 
     The generator may catch a wait's TooSlowError and continue without that connection. Raises the errors of `steps`,
@@ -77,7 +76,7 @@ async def run_transfer_in_threads(steps: Steps[T]) -> T:
     return result[0]
 
 
-def with_idle_timeout(steps: Steps[T], idle_s: float) -> Steps[T]:
+def with_idle_timeout[T](steps: Steps[T], idle_s: float) -> Steps[T]:
     """Wrap `steps` so that each of its waits raises TooSlowError after `idle_s`."""
     try:
         while True:
@@ -91,7 +90,7 @@ def with_idle_timeout(steps: Steps[T], idle_s: float) -> Steps[T]:
         steps.close()
 
 
-async def run_transfer_in_event_loop(steps: Steps[T]) -> T:
+async def run_transfer_in_event_loop[T](steps: Steps[T]) -> T:
     """Run `steps` on the event loop and return its result.
 
     This is for small amounts of data, and for unauthenticated clients.
@@ -120,7 +119,7 @@ async def _wait_for_socket(waits: SocketWait) -> None:
             await trio.lowlevel.wait_readable(waits.connection)
 
 
-def _advance_in_thread(steps: Steps[T], too_slow: trio.TooSlowError | None, result: list[T]) -> SocketWait | None:
+def _advance_in_thread[T](steps: Steps[T], too_slow: trio.TooSlowError | None, result: list[T]) -> SocketWait | None:
     """Advance the transfer in this thread until a socket is not ready or `_BURST_S` has passed.
 
     Returns the pending `SocketWait`, or None if the transfer has finished, in which case its result is appended to

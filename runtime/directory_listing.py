@@ -3,13 +3,9 @@
 import os
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
-from typing import TypeVar
-
-Entry = TypeVar("Entry")
-T = TypeVar("T")
 
 
-def read_entries(entries: Iterable[Entry], read: Callable[[Entry], T]) -> Iterator[tuple[Entry, T]]:
+def read_entries[Entry, T](entries: Iterable[Entry], read: Callable[[Entry], T]) -> Iterator[tuple[Entry, T]]:
     """Yield each entry of a listing with the result of `read`, skipping entries that no longer exist.
 
     Any error of `read` other than FileNotFoundError is raised.

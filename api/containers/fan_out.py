@@ -1,7 +1,6 @@
 """Sends a request to one node, or fans it out to all nodes concurrently."""
 
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 import trio
 from msgspec import Struct
@@ -12,9 +11,6 @@ from consensus.store.state import State
 from runtime.container_access import GatewayError
 from runtime.peers.rpc import NodeRpc, Service
 
-Q = TypeVar("Q")
-T = TypeVar("T")
-
 
 class NodeProblem(Struct, frozen=True):
     """A node that failed to handle a request, and the reason."""
@@ -23,7 +19,7 @@ class NodeProblem(Struct, frozen=True):
     message: str
 
 
-async def call_service_on_nodes(
+async def call_service_on_nodes[Q, T](
     state: State, nodes: NodeRpc, node_id: str | None, service: Service[Q, T], request: Q
 ) -> tuple[dict[str, T], list[NodeProblem]]:
     """Call a peer service on `node_id`, or on all nodes if it is None.
@@ -33,7 +29,7 @@ async def call_service_on_nodes(
     return await query_nodes(state, node_id, lambda each: nodes.call(each, service, request))
 
 
-async def query_nodes(
+async def query_nodes[T](
     state: State, node_id: str | None, ask: Callable[[str], Awaitable[T]]
 ) -> tuple[dict[str, T], list[NodeProblem]]:
     """Call `ask` for `node_id`, or for all nodes if it is None. Return the responses by node, and the failures.

@@ -5,7 +5,6 @@ Rendering combines the objects from a stack's files with the stack's settings in
 
 from collections.abc import Collection, Mapping
 from functools import partial
-from typing import TypeVar
 
 import trio
 from msgspec import Struct
@@ -51,7 +50,6 @@ from consensus.queries.apps.unresolved_secret_references import describe_unresol
 from consensus.queries.deploys.stack_deploys import find_row_by_name
 from consensus.store.state import State
 
-W = TypeVar("W", AppSpec, JobSpec)
 _SEARCH = (
     RequiredPermission(Access.OPERATE, "secrets:create"),
     RequiredPermission(Access.OPERATE, "secrets:update"),
@@ -211,7 +209,7 @@ def _select_untouched_services(
     """Return the services of the previous source that a partial deploy leaves running."""
     spared, deployed = {name for _, name in wanted.spared}, wanted.specs
 
-    def select(table: str, specs: Mapping[str, W]) -> dict[str, W]:
+    def select[W: (AppSpec, JobSpec)](table: str, specs: Mapping[str, W]) -> dict[str, W]:
         left = (name for name in specs if name not in deployed and (name in spared or not prune))
         return {name: specs[name] for name in left if find_row_by_name(state, table, stack, name) is not None}
 
@@ -288,7 +286,7 @@ def record_digests(wanted: DesiredObjects) -> DesiredObjects:
         return wanted
     deployed = wanted.specs
 
-    def pin(specs: Mapping[str, W]) -> dict[str, W]:
+    def pin[W: (AppSpec, JobSpec)](specs: Mapping[str, W]) -> dict[str, W]:
         return {
             name: image_digest_pinning.ResolvedDigests(digests_by_image(deployed[name]), []).pin_spec(spec)
             if name in deployed

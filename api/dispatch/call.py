@@ -6,7 +6,7 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
-from typing import Any, Protocol, TypeVar, cast
+from typing import Any, Protocol, cast
 
 import trio
 from msgspec import Struct
@@ -84,9 +84,6 @@ class _BodyNamespace(Struct, frozen=True):
     namespace: str | None = None
 
 
-N = TypeVar("N", bound=_NamespacedObject)
-S = TypeVar("S")
-T = TypeVar("T")
 SLICE_S = 0.002
 """How long a list conversion may run before it yields to the event loop.
 
@@ -128,7 +125,7 @@ class SharedApiServices(Struct, frozen=True):
             return state
         return self.filtered_states.get(owned, state, partial(owned.hide_retained_rows, state))
 
-    def get_or_create_singleton(self, make: Callable[[Deps], T]) -> T:
+    def get_or_create_singleton[T](self, make: Callable[[Deps], T]) -> T:
         """Return this API's single instance of a class from a higher layer, creating it on first use."""
         if make not in self.shared:
             self.shared[make] = make(self.deps)
@@ -284,7 +281,7 @@ class Call:
             return self.attempt.committed.time_s
         return self.deps.now_s()
 
-    async def decode_body(self, kind: type[T], *, answer: type[Struct] | None = None) -> T:
+    async def decode_body[T](self, kind: type[T], *, answer: type[Struct] | None = None) -> T:
         """Decode and return the JSON body.
 
         Fields that exist only in the response type `answer` are ignored: see `api.http.body.decode`. Raises
@@ -316,7 +313,7 @@ class Call:
         else:
             raise_for_problems(problems)
 
-    async def with_resolved_namespace(self, body: N) -> N:
+    async def with_resolved_namespace[N: _NamespacedObject](self, body: N) -> N:
         """Return `body`, the spec of a new object, with its `namespace` set and any prefix removed from its `name`.
 
         The namespace comes from the name (``shop/web``), the body or the query, in that order. If none gives one, it is
@@ -338,7 +335,7 @@ class Call:
         allowed = self.reach.namespaces
         return next(iter(allowed)) if allowed is not None and len(allowed) == 1 else DEFAULT
 
-    async def with_key_of_replaced_object(self, body: N, variable: str, before: N | None) -> N:
+    async def with_key_of_replaced_object[N: _NamespacedObject](self, body: N, variable: str, before: N | None) -> N:
         """Return `body`, the replacement for the object `before`, with its key and namespace set.
 
         The path's `variable` names the object. If neither the name nor the body gives a namespace, the object keeps its
@@ -661,7 +658,7 @@ class Call:
             raise translate_refusal(refusal)
         return True
 
-    def require_row_named_in_path(self, rows: Mapping[str, T], variable: str, noun: str) -> T:
+    def require_row_named_in_path[T](self, rows: Mapping[str, T], variable: str, noun: str) -> T:
         """Return the row of `rows` that the path's `variable` names. Raises NotFound."""
         row = rows.get(self.path[variable])
         if row is None:
@@ -705,7 +702,7 @@ class Call:
             query, self._listing, FilterNameResolver(self.state, self.reach, self.query.text(NAMESPACE.name))
         )
 
-    async def paginate(self, sources: Sequence[S], show: Callable[[S], Struct]) -> Response:
+    async def paginate[S](self, sources: Sequence[S], show: Callable[[S], Struct]) -> Response:
         """Convert `sources` with `show`, and return the page that the query selects.
 
         The conversion yields to the event loop regularly, so that other requests are not delayed. Without filters or
@@ -717,7 +714,7 @@ class Call:
             request = replace(request, filters=(self._is_in_permitted_namespace, *request.filters))
         return await self.paginate_without_permission_check(sources, show, request)
 
-    async def paginate_without_permission_check(
+    async def paginate_without_permission_check[S](
         self, sources: Sequence[S], show: Callable[[S], Struct], request: lists.ListRequest
     ) -> Response:
         """Convert `sources` with `show`, and return the page that the list options in `request` select.

@@ -4,7 +4,7 @@ The API routes and the CLI commands are derived from the row type.
 """
 
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from msgspec import Struct
@@ -20,8 +20,6 @@ from api.resources.subject import RouteTargetRow
 from consensus.authorization.access import Access
 from consensus.commands import AnyCommand
 from consensus.store.tables import get_row_table
-
-R = TypeVar("R", bound=Struct)
 
 
 class CrudResource(ResourceType, frozen=True, kw_only=True):
@@ -68,7 +66,7 @@ class CrudResource(ResourceType, frozen=True, kw_only=True):
         return f"{'an' if self.display_name[0] in 'aeiou' else 'a'} {self.display_name}"
 
 
-def declare_crud_resource(
+def declare_crud_resource[R: Struct](
     row: type[R],
     *,
     about: str,

@@ -2,7 +2,7 @@
 
 import re
 from functools import cache
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import msgspec
 from msgspec import Struct, inspect, structs
@@ -12,14 +12,13 @@ from api.http.errors import InvalidRequest
 from consensus.encoding.expansion_limits import MAX_DEPTH, TooLarge, check_json_nesting_depth
 from consensus.model.regex_error_messages import reword_regex_error
 
-T = TypeVar("T")
 _STEP = re.compile(r"[^.\[\]]+")
 _AT_PATH = re.compile(r"(?P<what>.*) - at `(?P<path>[^`]*)`", re.DOTALL)
 _VALUE = re.compile(r"Invalid (enum )?value (?P<given>.*)", re.DOTALL)
 _FIELD = re.compile(r"Object (missing required|contains unknown) field `(?P<field>[^`]*)`")
 
 
-def decode(data: bytes, kind: type[T], *, answer: type[Struct] | None = None) -> T:
+def decode[T](data: bytes, kind: type[T], *, answer: type[Struct] | None = None) -> T:
     """Decode the JSON `data` into the type `kind`.
 
     `answer` is the type that the API returns for the same resource. Fields that exist only in `answer` are ignored, so

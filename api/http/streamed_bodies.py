@@ -4,7 +4,6 @@ import math
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager
 from types import TracebackType
-from typing import Generic, TypeVar
 
 import structlog
 
@@ -13,10 +12,8 @@ from runtime.volumes.results import FAILURE_MARK, VolumeError
 
 log = structlog.get_logger()
 
-T = TypeVar("T")
 
-
-class StreamedByteBody(Generic[T]):
+class StreamedByteBody[T]:
     """A streamed body that converts each item of `pieces` to bytes.
 
     An exception raised while the body is being entered still becomes an error response.
@@ -45,7 +42,7 @@ class StreamedByteBody(Generic[T]):
         return self._render(await self._iterator.__anext__())
 
 
-class LongRunningBody(StreamedByteBody[T]):
+class LongRunningBody[T](StreamedByteBody[T]):
     """A long-running streamed body, which is aborted when the node shuts down."""
 
     def __init__(

@@ -2,14 +2,11 @@
 
 from collections.abc import Callable, Hashable
 from itertools import islice
-from typing import Generic, TypeVar
 
-S = TypeVar("S")
-T = TypeVar("T")
 MAX_ENTRIES = 10_000
 
 
-class SourceIdentityCache(Generic[S, T]):
+class SourceIdentityCache[S, T]:
     """A bounded cache with one value per key, which is recomputed when the key's source is a different object.
 
     Rows of the replicated state are immutable, so the same object always yields the same value.

@@ -8,7 +8,7 @@ import types
 import typing
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cache
-from typing import Any, TypeVar, Union
+from typing import Any, Union
 
 import msgspec
 from msgspec import Struct, field
@@ -19,7 +19,6 @@ from api.http.query import COMMON_GET_PARAMETERS, Query
 from api.resources.name_resolution import REFERENCES, FilterNameResolver
 from consensus.model.namespace import split
 
-S = TypeVar("S")
 DEFAULT_LIMIT = 100
 MAX_LIMIT = 1000
 FIELDS = Parameter("fields", Kind.STRING, "the fields to return, separated by commas; nested ones with dots")
@@ -168,7 +167,7 @@ class ListRequest(Struct, frozen=True):
         paths += [self.sort_path] if self.sort_path else []
         return frozenset({*(name.partition(".")[0] for name in self.fields), *(path[0] for path in paths)})
 
-    def select_page(self, sources: Sequence[S]) -> Sequence[S]:
+    def select_page[S](self, sources: Sequence[S]) -> Sequence[S]:
         """Return the requested page of `sources`, for a request that is `is_unfiltered_and_unsorted`."""
         ordered = sources[::-1] if self.descending else sources
         return ordered[self.offset : self.offset + self.limit]

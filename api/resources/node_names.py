@@ -1,6 +1,6 @@
 """Resolves a node's host name, or a unique prefix of its ID, wherever a request takes a node ID."""
 
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -12,7 +12,6 @@ from consensus.authorization.access import Access, RequiredPermission
 from consensus.model.node import format_node_ids, normalize_host_name, strip_id_suffix
 from consensus.store.state import State
 
-T = TypeVar("T")
 NODE_FIELDS = ("node", "node_id", "nodes")
 """The path variables, query parameters and top-level body fields that hold node IDs."""
 _READ = RequiredPermission(Access.VIEW, "nodes:read")
@@ -49,7 +48,7 @@ def resolve_nodes_in_query(state: State, identity: Identity, query: Query) -> Qu
     )
 
 
-def resolve_nodes_in_body(state: State, identity: Identity, body: T) -> T:
+def resolve_nodes_in_body[T](state: State, identity: Identity, body: T) -> T:
     if isinstance(body, Struct) and (names := [name for name in NODE_FIELDS if name in body.__struct_fields__]):
         return replace(
             body, **{name: _resolve_node_ids_in_value(state, identity, getattr(body, name)) for name in names}

@@ -5,7 +5,7 @@ import math
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cached_property
-from typing import Any, TypeVar
+from typing import Any
 
 import trio
 from msgspec import Struct
@@ -30,8 +30,6 @@ from consensus.model.pipeline_run import PipelineRun
 from consensus.queries.namespace_authorization import NAMED_TABLES
 from consensus.store.state import State
 from consensus.store.tables import find_namespace
-
-T = TypeVar("T")
 
 
 class ReadContext:
@@ -170,7 +168,7 @@ class ResourceType(Struct, frozen=True, kw_only=True):
         """Return a row's detail view, with anything that the client may not see removed."""
         return self.hide_env_values(context, key, (self.detail or self.item)(context, key))
 
-    def hide_env_values(self, context: ReadContext, key: str, details: T) -> T:
+    def hide_env_values[T](self, context: ReadContext, key: str, details: T) -> T:
         """Return `details` without the values of environment variables.
 
         The values are kept if the client may view environment variables in the namespace of the row `key`.

@@ -3,7 +3,7 @@
 import re
 from collections.abc import Awaitable, Callable, Iterable
 from functools import cache
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from msgspec import Struct
 
@@ -16,15 +16,13 @@ from consensus.store.tables import NAMESPACED_TABLES
 
 SELF_AUTHENTICATING_PATHS = ("/auth/login", "/auth/sso/start", "/auth/sso/finish", "/cicd/webhooks/{hook_id}")
 """Public routes that may make changes, because a password, code or signature in the request authenticates it."""
-C = TypeVar("C")
-"""The type of a handler's argument, which is `api.dispatch.call.Call`.
-
-A Call holds its Route, so this module cannot import it.
-"""
 
 
-class Route(Struct, Generic[C], frozen=True, kw_only=True):
+class Route[C](Struct, frozen=True, kw_only=True):
     """One API operation. `path` is relative to ``/api``, with ``{name}`` for its variables.
+
+    `C` is the type of a handler's argument, `api.dispatch.call.Call`. A Call holds its Route, so this module cannot
+    import it.
 
     Attributes:
         permission: the required ``resource:verb``; "" only if `access` is PUBLIC or SELF.
@@ -120,7 +118,7 @@ class RouteTableError(Exception):
     """The declaration of a route is incomplete, or contradicts another one."""
 
 
-class RouteTable(Generic[C]):
+class RouteTable[C]:
     """All routes, with a lookup by method and path. `needs` lists the distinct permissions that they require."""
 
     def __init__(self, routes: Iterable[Route[C]]) -> None:
@@ -151,7 +149,7 @@ def _is_known_permission(text: str) -> bool:
     return resource in RESOURCES and verb in VERBS
 
 
-def _enforces_namespace_scopes(route: Route[C]) -> bool:
+def _enforces_namespace_scopes[C](route: Route[C]) -> bool:
     """Return whether the route enforces permissions that are limited to namespaces."""
     if route.place is not None or route.sifted:
         return True
@@ -163,7 +161,7 @@ def _enforces_namespace_scopes(route: Route[C]) -> bool:
     return route.listing is not None and "namespace" in route.listing.item.__struct_fields__
 
 
-def check(routes: Iterable[Route[C]]) -> tuple[Route[C], ...]:
+def check[C](routes: Iterable[Route[C]]) -> tuple[Route[C], ...]:
     """Validate and return the routes. Each must declare its access rules and occur only once.
 
     Raises:

@@ -1,7 +1,6 @@
 """Clones a stack by preparing its restore into another, isolated namespace."""
 
 from collections.abc import Iterator, Mapping
-from typing import TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -30,9 +29,6 @@ from consensus.queries.operations.operation_conflicts import find_conflicting_cl
 from consensus.queries.volumes.copy_records import list_tasks_using_volume
 from consensus.queries.volumes.volume_groups import is_in_pool
 from consensus.store.state import State
-
-W = TypeVar("W", bound=WorkloadSpec)
-R = TypeVar("R", StackContents, Rendering, StoredSource)
 
 
 async def prepare_clone(call: Call, clone: Clone, point: str | None) -> Restore:
@@ -74,11 +70,11 @@ def rewrite_contents_for_clone(contents: StackContents, target: str) -> tuple[St
     def relabel(labels: Mapping[str, str]) -> dict[str, str]:
         return {key: target if key == STACK_LABEL else value for key, value in labels.items()}
 
-    def move(spec: W) -> W:
+    def move[W: WorkloadSpec](spec: W) -> W:
         networks = [f"{target}_{each[len(prefix) :]}" if each.startswith(prefix) else each for each in spec.networks]
         return replace(spec, namespace=target, labels=relabel(spec.labels), networks=networks)
 
-    def isolate(saved: R) -> R:
+    def isolate[R: (StackContents, Rendering, StoredSource)](saved: R) -> R:
         apps = {name: move(clone_isolation.isolate_cloned_app(spec, production)) for name, spec in saved.apps.items()}
         return replace(
             saved,

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Mapping
 from functools import partial
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from msgspec.structs import replace
 from nacl.exceptions import CryptoError
@@ -21,9 +21,6 @@ from consensus.model.stack_settings import SETTINGS_SECRET
 from consensus.queries.apps.secret_and_config_usage import list_secret_or_config_mounts
 from consensus.queries.security.version_authors import find_author_permission_level
 from consensus.store.state import State
-
-R = TypeVar("R")
-T = TypeVar("T")
 
 
 class DecryptionDeps(Protocol):
@@ -58,7 +55,7 @@ def collect_namespace_contents(
     omitted = list(contents.omitted)
     records = {STACK_LABEL: objects.files_version, SETTINGS_SECRET: objects.settings_version} if objects else {}
 
-    def save_all(noun: str, rows: Mapping[str, R], save: Callable[[str, R], T]) -> dict[str, T]:
+    def save_all[R, T](noun: str, rows: Mapping[str, R], save: Callable[[str, R], T]) -> dict[str, T]:
         saved = {}
         for name, row in rows.items():
             try:

@@ -1,7 +1,6 @@
 """Lets a stack restore use different images from those saved in its recovery point."""
 
 from collections.abc import Mapping
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -14,9 +13,6 @@ from consensus.model.image import ImageFound, get_digest_from_reference, pinned
 from consensus.model.job import JobSpec
 from consensus.model.side_container import SideContainer
 from consensus.queries.backups.backup_images import list_external_images
-
-W = TypeVar("W", AppSpec, JobSpec)
-C = TypeVar("C", AppSpec, JobSpec, SideContainer)
 
 
 async def replace_images(
@@ -55,13 +51,13 @@ async def replace_images(
         if tag not in pins.resolved:
             raise Conflict(f"pull: {tag} cannot be looked up; name another image with `--image {key}=IMAGE`")
 
-    def change(key: str, one: C) -> C:
+    def change[C: (AppSpec, JobSpec, SideContainer)](key: str, one: C) -> C:
         if key not in wanted:
             return one
         new = pins.resolved.get(wanted[key], ImageFound("", []))
         return replace(one, image=wanted[key], image_digest=new.digest, image_architectures=new.architectures)
 
-    def change_all(spec: W) -> W:
+    def change_all[W: (AppSpec, JobSpec)](spec: W) -> W:
         return change(spec.name, spec).map_side_containers(lambda side: change(f"{spec.name}/{side.name}", side))
 
     apps = {name: change_all(spec) for name, spec in contents.apps.items()}

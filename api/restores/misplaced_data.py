@@ -3,8 +3,6 @@
 That happens when a secret variable has changed a database's data directory.
 """
 
-from typing import TypeVar
-
 from msgspec.structs import replace
 
 from consensus.model.app_spec import AppSpec
@@ -17,8 +15,6 @@ from consensus.model.mounts import DataMount
 from consensus.model.side_container import SideContainer
 from consensus.model.stack_backup_contents import StackContents
 
-C = TypeVar("C", AppSpec, SideContainer)
-
 
 def repair_data_directories(contents: StackContents) -> tuple[StackContents, list[str]]:
     """Return `contents` with the original data directories restored, and a warning for each one repaired."""
@@ -28,7 +24,7 @@ def repair_data_directories(contents: StackContents) -> tuple[StackContents, lis
         saved = contents.secrets.get(mount.name)
         return b"" if saved is None else saved.get_version_value(mount.used_version)
 
-    def repair(container: C) -> C:
+    def repair[C: (AppSpec, SideContainer)](container: C) -> C:
         if (found := find_misplaced_directory(container, read)) is None:
             return container
         warnings.append(

@@ -1,7 +1,7 @@
 """Collects a namespace's objects for a recovery point (a stack backup). Pure: `contents` adds the secrets."""
 
 from collections.abc import Iterator, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -21,8 +21,6 @@ from consensus.queries.deploys.git_stacks import find_git_source_to_save
 from consensus.queries.stacks.pauses import list_paused_services
 from consensus.store.state import State
 from consensus.store.tables import list_keys
-
-T = TypeVar("T")
 
 
 def map_namespace_rows(state: State, table: str, namespace: str) -> dict[str, Any]:
@@ -97,11 +95,11 @@ def list_omitted_objects(state: State, namespace: str) -> tuple[str, ...]:
     )
 
 
-def _select_rows_by_name(rows: Mapping[str, T], keys: Mapping[str, str]) -> dict[str, T]:
+def _select_rows_by_name[T](rows: Mapping[str, T], keys: Mapping[str, str]) -> dict[str, T]:
     return {name: rows[key] for name, key in keys.items() if key in rows}
 
 
-def _apply_overrides(present: Mapping[str, T], other: Mapping[str, T | None]) -> dict[str, T]:
+def _apply_overrides[T](present: Mapping[str, T], other: Mapping[str, T | None]) -> dict[str, T]:
     return {name: row for name, row in {**present, **other}.items() if row is not None}
 
 

@@ -5,7 +5,7 @@ A source that cannot be read is reported as a problem of its data. It is never s
 
 import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import Literal, TypeVar
+from typing import Literal
 
 import trio
 from msgspec import Struct
@@ -54,7 +54,6 @@ _PREFERENCE: Sequence[SourceKind] = ("empty", "backup", "point", "wal", "kept", 
 """Among sources of the same age, a later kind is better."""
 _MAX_ASKED_NODES = 16
 _MAX_TRIED_POINTS = 3
-T = TypeVar("T")
 
 
 class Source(Struct, frozen=True, kw_only=True):
@@ -191,7 +190,7 @@ def _estimate_data_time_s(copy: KeptCopy) -> float:
     return copy.kept_at_s if copy.size is None else min(copy.kept_at_s, copy.size.changed_at_s)
 
 
-async def _ask_nodes(node_ids: Sequence[str], ask: Callable[[str], Awaitable[T]]) -> tuple[dict[str, T], list[str]]:
+async def _ask_nodes[T](node_ids: Sequence[str], ask: Callable[[str], Awaitable[T]]) -> tuple[dict[str, T], list[str]]:
     """Ask the nodes concurrently, and return their responses and the errors of the others."""
     responses, errors = dict[str, T](), list[str]()
 

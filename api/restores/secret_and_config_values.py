@@ -5,7 +5,7 @@ The saved values are written as new versions, so nothing is lost.
 
 import base64
 from collections.abc import Iterator
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -25,7 +25,6 @@ from consensus.queries.apps import secret_and_config_usage
 from consensus.queries.deploys.stack_deploys import find_row_by_name
 from consensus.store.state import State
 
-W = TypeVar("W", bound=WorkloadSpec)
 _ROUTES = {
     "secrets": ("secret", "/security/secrets", "/security/secrets/create", "value"),
     "config_files": ("config-file", "/config-files", "/config-files", "content"),
@@ -65,7 +64,7 @@ class SecretAndConfigPlan:
             for change in self._plan_value_restore(table, name, saved)
         ]
 
-    def renumber_mount_versions(self, spec: W) -> W:
+    def renumber_mount_versions[W: WorkloadSpec](self, spec: W) -> W:
         """Return a saved spec with its mounts pointing to the version numbers that the restored values receive."""
 
         def change(table: str, mount: DataMount) -> DataMount:

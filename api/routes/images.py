@@ -1,7 +1,7 @@
 """API routes to list, pull and prune the container images on the nodes."""
 
 from collections.abc import Iterable
-from typing import Annotated, TypeVar
+from typing import Annotated
 
 from msgspec import Meta, Struct
 
@@ -19,7 +19,6 @@ from runtime.images.results import PullUnderWay
 from runtime.images.rpc_services import LIST, PROGRESS, PRUNE, PULL, PruneRequest, PullRequest
 from runtime.peers.rpc import NodeRpc, Service
 
-T = TypeVar("T")
 ImageName = Annotated[str, Meta(min_length=1, max_length=512)]
 
 
@@ -134,7 +133,7 @@ class ImagesPrunedAnswer(Struct, frozen=True):
     message: str
 
 
-async def _collect_items_from_nodes(
+async def _collect_items_from_nodes[T](
     state: State, nodes: NodeRpc, node_id: str | None, service: Service[None, list[T]]
 ) -> tuple[list[tuple[str, T]], list[str]]:
     """Call `service` on one node or all, and return the (node ID, item) pairs and the nodes that did not respond.

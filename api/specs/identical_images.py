@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from api.deps import CompareImages
 from api.dispatch.call import Call
-from api.specs.image_digest_pinning import ResolvedDigests, W, list_unresolved_images, strip_image_digests
+from api.specs.image_digest_pinning import ResolvedDigests, list_unresolved_images, strip_image_digests
 from consensus.apply.name_resolution import to_user_facing_spec
 from consensus.apply.rollout import are_replicas_compatible
 from consensus.model.anonymous_volume import upgrade_legacy_volumes
@@ -37,7 +37,7 @@ async def is_same_image(compare: CompareImages, state: State, stored: AppSpec, t
     return old == new or await compare(tag, stored.namespace, old, new, list_replica_architectures(state, stored))
 
 
-async def keep_digests_if_identical(call: Call, requested: W, pinned: W, stored: WorkloadSpec) -> W:
+async def keep_digests_if_identical[W: WorkloadSpec](call: Call, requested: W, pinned: W, stored: WorkloadSpec) -> W:
     """Keep the digests of `stored` if every moved tag still resolves to an identical image.
 
     In that case, return `requested` with the stored digests. Otherwise return `pinned`, which is `requested` with its

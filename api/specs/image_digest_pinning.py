@@ -12,7 +12,6 @@ is deployed by its tag, which each node then resolves itself. The response repor
 """
 
 from collections.abc import Iterable
-from typing import TypeVar
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -30,9 +29,6 @@ from consensus.model.update_strategy import Strategy
 from consensus.model.workload import WorkloadSpec
 from consensus.store.state import State
 
-W = TypeVar("W", bound=WorkloadSpec)
-C = TypeVar("C", bound=WorkloadSpec | SideContainer)
-
 
 class ResolvedDigests(Struct, frozen=True):
     """The result of resolving image tags: the digests by image name, and `warnings` about unresolved images."""
@@ -40,7 +36,7 @@ class ResolvedDigests(Struct, frozen=True):
     resolved: dict[str, ImageFound]
     warnings: list[str]
 
-    def pin_spec(self, spec: W) -> W:
+    def pin_spec[W: WorkloadSpec](self, spec: W) -> W:
         """Return `spec` with the images of all its containers pinned to their resolved digests."""
         return with_digest(spec, self.resolved).map_side_containers(lambda side: with_digest(side, self.resolved))
 
@@ -55,7 +51,7 @@ class ResolvedDigests(Struct, frozen=True):
         return pin_strategy_images(wanted, self.resolved)
 
 
-def strip_image_digests(spec: W) -> W:
+def strip_image_digests[W: WorkloadSpec](spec: W) -> W:
     """Return `spec` without the digests of images."""
     spec = replace(spec, image_digest="", image_architectures=[])
     return spec.map_side_containers(lambda side: replace(side, image_digest="", image_architectures=[]))
@@ -72,7 +68,7 @@ def merge_in_spec_digests(pins: ResolvedDigests, spec: WorkloadSpec) -> Resolved
     return replace(pins, resolved=pins.resolved | own)
 
 
-def drop_stale_digests(spec: W, before: WorkloadSpec | None) -> W:
+def drop_stale_digests[W: WorkloadSpec](spec: W, before: WorkloadSpec | None) -> W:
     """Return `spec` without digests that belong to a previous image.
 
     Such a digest is left in the spec when a client edits only `image`.
@@ -85,7 +81,7 @@ def drop_stale_digests(spec: W, before: WorkloadSpec | None) -> W:
     )
 
 
-def _drop_stale_digest(one: C, before: WorkloadSpec | SideContainer | None) -> C:
+def _drop_stale_digest[C: WorkloadSpec | SideContainer](one: C, before: WorkloadSpec | SideContainer | None) -> C:
     stale = before is not None and one.image != before.image and one.image_digest == before.image_digest
     return replace(one, image_digest="", image_architectures=[]) if one.image_digest and stale else one
 

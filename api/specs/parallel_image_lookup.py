@@ -1,14 +1,11 @@
 """A helper for looking up the images of a spec concurrently."""
 
 from collections.abc import Awaitable, Callable, Collection
-from typing import TypeVar
 
 import trio
 
-T = TypeVar("T")
 
-
-async def run_concurrently_for_each(function: Callable[[T], Awaitable[None]], items: Collection[T]) -> None:
+async def run_concurrently_for_each[T](function: Callable[[T], Awaitable[None]], items: Collection[T]) -> None:
     """Call `function` on all `items` concurrently.
 
     A single item is awaited directly, without a new task, because most deploys have only one image.

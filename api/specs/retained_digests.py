@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping
 
 from msgspec.structs import replace
 
-from api.specs.image_digest_pinning import ResolvedDigests, W, list_unresolved_images, strip_image_digests
+from api.specs.image_digest_pinning import ResolvedDigests, list_unresolved_images, strip_image_digests
 from consensus.apply.name_resolution import to_user_facing_spec
 from consensus.model.anonymous_volume import upgrade_legacy_volumes
 from consensus.model.app_spec import STACK_LABEL, AppSpec
@@ -73,7 +73,7 @@ class RunningImageDigests:
         own = self._own.get(strip_namespace(spec.name), {})
         return {tag: own.get(tag, self._shared[tag]) for tag in list_unresolved_images(spec) if tag in self._shared}
 
-    def pin_to_running(self, spec: W) -> W:
+    def pin_to_running[W: WorkloadSpec](self, spec: W) -> W:
         """Return `spec` pinned to the running digests."""
         return ResolvedDigests(self.find_digests(spec), []).pin_spec(spec)
 
@@ -85,7 +85,9 @@ class RunningImageDigests:
         new = {tag: found.digest for tag, found in resolved.items() if not self.is_rolled_back(found)}
         return sorted({tag for tag, old in self._pairs if tag in new and old.digest not in ("", new[tag])})
 
-    def pin_to_resolved(self, spec: W, resolved: Mapping[str, ImageFound], *, retries: bool = False) -> W:
+    def pin_to_resolved[W: WorkloadSpec](
+        self, spec: W, resolved: Mapping[str, ImageFound], *, retries: bool = False
+    ) -> W:
         """Return `spec` pinned to the `resolved` digests, avoiding digests that were rolled back.
 
         A rolled-back digest is used only if `retries` is set, or if the tag has no running digest to keep.

@@ -9,7 +9,7 @@ starts over.
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import structlog
 import trio
@@ -70,7 +70,6 @@ from consensus.model.request_origin import Guard
 from consensus.model.secret import Secret
 from consensus.model.sizes_and_durations import duration_s
 from consensus.model.stack_rendering import StoredSource
-from consensus.model.workload import WorkloadSpec
 from consensus.queries.apps import secret_and_config_usage
 from consensus.queries.backups.restores import find_restore_in_progress
 from consensus.queries.deploys.git_stacks import find_stack_pipeline
@@ -80,8 +79,6 @@ from consensus.store.state import State
 from consensus.store.tables import list_rows_by_label
 
 log = structlog.get_logger()
-T = TypeVar("T")
-W = TypeVar("W", bound=WorkloadSpec)
 _RETRY_S = 1.0
 _DATA_KINDS = ("ConfigMap", "Secret")
 _TABLES = {"secret": "secrets", "config-file": "config_files"}
@@ -566,7 +563,7 @@ class ReleaseChange:
         for revision in self._unwanted:
             staying = add_decrypted_value_secrets(staying, staying, revision, self.name)
 
-        def left(rows: Mapping[str, T], without: Collection[str], *, wanted: bool = True) -> dict[str, T]:
+        def left[T](rows: Mapping[str, T], without: Collection[str], *, wanted: bool = True) -> dict[str, T]:
             return {name: row for name, row in rows.items() if wanted and name not in without}
 
         return [

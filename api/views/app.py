@@ -1,7 +1,7 @@
 """API views of apps, with their settings and current state."""
 
 from collections.abc import Sequence
-from typing import Literal, TypeVar
+from typing import Literal
 
 from msgspec import Struct, field
 
@@ -60,8 +60,6 @@ from consensus.queries.rollouts.secret_and_config_rollouts import find_versions_
 from consensus.store.anonymous_volumes import describe_node_loss_data_risk
 from consensus.store.name_resolution import make_shortest_reference
 from consensus.store.state import State
-
-V = TypeVar("V", bound=Struct)
 
 
 class HealthCheckView(Struct, frozen=True):
@@ -129,7 +127,7 @@ def _make_autoscale_view(app: App) -> AutoscaleView | None:
     return AutoscaleView(**extract_struct_fields(type(rule), rule), last=last)
 
 
-def _copy_to_view(view: type[V], value: Struct) -> V:
+def _copy_to_view[V: Struct](view: type[V], value: Struct) -> V:
     """Build a `view` struct from the same-named fields of `value`."""
     return view(**extract_struct_fields(view, value))
 

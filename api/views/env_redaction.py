@@ -1,19 +1,18 @@
 """Redacts the values of environment variables and request headers for read-only clients."""
 
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus.model.image_and_env_validation import HIDDEN
 
-T = TypeVar("T")
 _FIELDS = ("env", "environment", "build_args", "variables")
 _NESTED_FIELDS = (("http", "headers"), ("headers", "request"))
 """The headers that health checks and routes send to replicas, often with a token, each as (parent field, field)."""
 
 
-def without_env_values(value: T, parent: str = "") -> T:
+def without_env_values[T](value: T, parent: str = "") -> T:
     """Return `value` with the value of every environment variable and request header in it replaced by `HIDDEN`.
 
     `value` is a Struct or its JSON form, and is searched recursively. `parent` is the name of the field that holds it.

@@ -1,13 +1,9 @@
 """A lazy mapping that computes each value on first access."""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import TypeVar
-
-K = TypeVar("K")
-V = TypeVar("V")
 
 
-class LazyMapping(Mapping[K, V]):
+class LazyMapping[K, V](Mapping[K, V]):
     """A read-only mapping that computes each value on first access, and caches it.
 
     Used for views of the cluster state, from which most requests need only one entry.

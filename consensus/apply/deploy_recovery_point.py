@@ -1,7 +1,6 @@
 """Manages a stack deploy's recovery point (`DeployPoint`): volume snapshots taken before new code runs."""
 
 from collections.abc import Mapping
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -27,7 +26,6 @@ from consensus.queries.volumes.volume_groups import is_in_pool
 from consensus.store.state import State
 from consensus.store.tables import list_rows_by_label
 
-T = TypeVar("T")
 _NOT_POOLED = "it is not in the storage pool"
 
 
@@ -40,7 +38,7 @@ def needs_recovery_point(state: State, row: StackDeploy) -> bool:
 def make_recovery_point(before: ReplacedObjects, after: ReplacedObjects) -> DeployPoint:
     """Build the recovery point of a deploy, which holds the old version of each object that the deploy changes."""
 
-    def differ(old: Mapping[str, T], new: Mapping[str, T]) -> dict[str, T | None]:
+    def differ[T](old: Mapping[str, T], new: Mapping[str, T]) -> dict[str, T | None]:
         return {name: old.get(name) for name in sorted({*old, *new}) if old.get(name) != new.get(name)}
 
     apps, jobs = differ(before.apps, after.apps), differ(before.jobs, after.jobs)

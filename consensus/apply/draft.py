@@ -7,7 +7,7 @@ draft keeps the indexes in sync with the tables, and collects the emitted events
 import hashlib
 from collections.abc import Iterable
 from heapq import nsmallest
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from msgspec import Struct
@@ -57,8 +57,6 @@ from consensus.store.state import State
 from consensus.store.table_declaration import TableDeclaration
 from consensus.store.tables import TABLE_OF, TABLES, find_resource_namespace
 
-K = TypeVar("K")
-V = TypeVar("V")
 MAX_FINISHED_DEPLOYMENTS = 1000
 TOMBSTONE_S = 100 * 24 * 3600.0
 """How long a removed node's tombstone is kept: longer than its certificate is valid."""
@@ -66,11 +64,11 @@ MAX_IDEMPOTENCY_KEYS = 4096
 """Maximum number of stored idempotency keys. On reaching it, the older half is dropped."""
 
 
-def _add_to_index(index: Map[K, Map[str, None]], key: K, member: str) -> Map[K, Map[str, None]]:
+def _add_to_index[K](index: Map[K, Map[str, None]], key: K, member: str) -> Map[K, Map[str, None]]:
     return index.set(key, index.get(key, EMPTY).set(member, None))
 
 
-def _remove_from_index(index: Map[K, Map[str, V]], key: K, member: str) -> Map[K, Map[str, V]]:
+def _remove_from_index[K, V](index: Map[K, Map[str, V]], key: K, member: str) -> Map[K, Map[str, V]]:
     rest = index[key].delete(member)
     return index.set(key, rest) if rest else index.delete(key)
 

@@ -1,7 +1,6 @@
 """Detects a stack's manual changes (drift): how its live specs differ from those rendered from its files."""
 
 from collections.abc import Iterator
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -18,17 +17,16 @@ from consensus.queries.deploys.stack_deploys import find_row_by_name
 from consensus.queries.deploys.stack_rendering import find_rendering
 from consensus.store.state import State
 
-W = TypeVar("W", bound=WorkloadSpec)
 DELETED = "deleted"
 """Reported in place of the changed fields if a user has deleted the service."""
 
 
-def unpin_secret_and_config_versions(spec: W) -> W:
+def unpin_secret_and_config_versions[W: WorkloadSpec](spec: W) -> W:
     """Return `spec` without the secret and config file versions that were pinned automatically or by a rollback."""
     return secret_and_config_usage.transform_secret_and_config_mounts(spec, lambda _, mount: mount.unpinned)
 
 
-def strip_cluster_filled_fields(spec: W) -> W:
+def strip_cluster_filled_fields[W: WorkloadSpec](spec: W) -> W:
     """Return `spec` without the values that the cluster fills in: image digests, secret and config versions."""
     spec = replace(unpin_secret_and_config_versions(spec), image_digest="", image_architectures=[])
     spec = spec.map_side_containers(lambda side: replace(side, image_digest="", image_architectures=[]))
@@ -40,7 +38,7 @@ def has_user_chosen_replica_count(spec: AppSpec) -> bool:
     return bool(spec.replicas) and not spec.is_global and spec.autoscale is None
 
 
-def list_changed_fields(old: W, new: W) -> list[str]:
+def list_changed_fields[W: WorkloadSpec](old: W, new: W) -> list[str]:
     """Return the names of the fields in which two specs differ after `strip_cluster_filled_fields`."""
     return sorted(
         set(

@@ -9,7 +9,7 @@ namespace, as in ``shop/web``.
 """
 
 from collections.abc import Callable, Mapping
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from msgspec.structs import replace
 
@@ -30,7 +30,6 @@ from consensus.store.name_resolution import find_or_make_row_key, make_shortest_
 from consensus.store.state import State
 from consensus.store.tables import TABLE_OF, find_command_table
 
-W = TypeVar("W", bound=WorkloadSpec)
 Change = Callable[[str], str]
 
 
@@ -87,7 +86,7 @@ def _make_reference_resolver(draft: Draft, namespace: str, table: str) -> Change
     return lambda reference: resolve_reference(home, namespace, reference, sees=draft.may_reveal_namespace)
 
 
-def _resolve_spec_references(draft: Draft, spec: W, **named: str) -> W:
+def _resolve_spec_references[W: WorkloadSpec](draft: Draft, spec: W, **named: str) -> W:
     """Return `spec` with the fields in `named` replaced, and with all its references resolved to keys."""
     state, spec = draft.state, replace(spec, **named)
     namespace = spec.namespace
@@ -136,7 +135,7 @@ def _resolve_route_secret(state: State, namespace: str, number: int, route: Http
     return replace(route, basic_auth=_resolve_in_namespace(state, namespace, place, route.basic_auth, "secrets"))
 
 
-def _map_spec_references(
+def _map_spec_references[W: WorkloadSpec](
     spec: W, *, volume: Change, app: Change, service: Change, data: secret_and_config_usage.RenameCallback
 ) -> W:
     changes: dict[str, Any] = {}
@@ -258,7 +257,7 @@ _RESOLVERS: Mapping[type[commands.Command], Callable[[Draft, Any], commands.AnyC
 """
 
 
-def to_user_facing_spec(state: State, spec: W, *, pins: bool = False) -> W:
+def to_user_facing_spec[W: WorkloadSpec](state: State, spec: W, *, pins: bool = False) -> W:
     """Return a stored `spec` as a user would write it, with keys turned back into names. Inverts `resolve_names`.
 
     If `pins` is true, keep the secret and config versions that the cluster chose, so that a rollback can return to

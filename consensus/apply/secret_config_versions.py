@@ -1,6 +1,6 @@
 """Shared versioning logic for secrets and config files: retention, usage checks and access times."""
 
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -21,10 +21,8 @@ from consensus.queries.apps import secret_and_config_usage
 from consensus.queries.security.version_authors import find_author_permission_level, get_secret_or_config_version
 from consensus.store.tables import TABLE_OF
 
-V = TypeVar("V", bound=SecretOrConfigMetadata)
 
-
-def add_version(draft: Draft, row: V, by: str, version_type: type[Any], **content: Any) -> V:
+def add_version[V: SecretOrConfigMetadata](draft: Draft, row: V, by: str, version_type: type[Any], **content: Any) -> V:
     """Store a new version of type `version_type`, prune old unused versions, and return the updated `row`."""
     table, number = TABLE_OF[type(row)].name, row.version + 1 if row.versions else 1
     draft.put(
@@ -45,7 +43,7 @@ def add_version(draft: Draft, row: V, by: str, version_type: type[Any], **conten
     return replace(row, versions=numbers, updated_at_s=draft.time_s, updated_by=by)
 
 
-def with_updated_fields(draft: Draft, row: V, by: str, **fields: Any) -> V:
+def with_updated_fields[V: SecretOrConfigMetadata](draft: Draft, row: V, by: str, **fields: Any) -> V:
     """Return `row` updated with the `fields` that are not None, or `row` itself if nothing changes."""
     given = {name: value for name, value in fields.items() if value not in (None, getattr(row, name))}
     return replace(row, **given, updated_at_s=draft.time_s, updated_by=by) if given else row

@@ -5,7 +5,6 @@ digests. So replicas that start later get the same values, and a rollback restor
 """
 
 from collections.abc import Mapping
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -18,7 +17,6 @@ from consensus.queries.apps import secret_and_config_usage
 from consensus.queries.rollouts.secret_and_config_rollouts import follows_newest_version
 from consensus.store.state import State
 
-W = TypeVar("W", bound=WorkloadSpec)
 _RESOURCE_TYPES: Mapping[str, str] = {"secrets": "secret", "config_files": "config file"}
 
 
@@ -49,7 +47,9 @@ def find_newest_versions(state: State, spec: WorkloadSpec, *, by_user: bool = Tr
     }
 
 
-def pin_versions(spec: W, versions: Mapping[str, int], *, renew: bool = False, by_user: bool = True) -> W:
+def pin_versions[W: WorkloadSpec](
+    spec: W, versions: Mapping[str, int], *, renew: bool = False, by_user: bool = True
+) -> W:
     """Return `spec` with its secrets and config files pinned to `versions`.
 
     `versions` comes from `find_newest_versions`. Existing pins stay unless `renew` is true.
@@ -65,7 +65,7 @@ def pin_versions(spec: W, versions: Mapping[str, int], *, renew: bool = False, b
     return secret_and_config_usage.transform_secret_and_config_mounts(spec, pin) if versions else spec
 
 
-def unpin_live_updated_mounts(spec: W) -> W:
+def unpin_live_updated_mounts[W: WorkloadSpec](spec: W) -> W:
     """Return `spec` without the pins of mounts that are updated in running containers.
 
     A change of those versions does not require new replicas.

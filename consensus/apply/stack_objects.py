@@ -5,7 +5,7 @@ without half-finished deploys, to be saved for a rollback or a backup.
 """
 
 from collections.abc import Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -30,9 +30,6 @@ from consensus.queries.deploys.stack_rendering import find_rendering
 from consensus.queries.deploys.stack_state import has_one_shot_succeeded
 from consensus.store.state import State
 from consensus.store.tables import list_rows_by_label
-
-T = TypeVar("T")
-W = TypeVar("W", bound=WorkloadSpec)
 
 
 def list_stack_members(state: State, table: str, stack: str) -> list[Any]:
@@ -169,11 +166,11 @@ def capture_members_after_rollouts(state: State, stack: str, pending: ReplacedOb
     )
 
 
-def _merge_pending_changes(present: Mapping[str, T], pending: Mapping[str, T | None]) -> dict[str, T | None]:
+def _merge_pending_changes[T](present: Mapping[str, T], pending: Mapping[str, T | None]) -> dict[str, T | None]:
     return {name: each for name, each in sorted({**present, **pending}.items()) if each is not None}
 
 
-def _pin_newest_secrets_and_configs(state: State, spec: W) -> W:
+def _pin_newest_secrets_and_configs[W: WorkloadSpec](state: State, spec: W) -> W:
     def pin(table: str, mount: DataMount) -> DataMount:
         row = None if mount.version else find_row_by_name(state, table, spec.namespace, strip_namespace(mount.name))
         return mount if row is None else replace(mount, pinned=row.version)

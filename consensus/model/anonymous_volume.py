@@ -6,7 +6,6 @@ which replica mounts which of these volumes.
 """
 
 from collections.abc import Iterable, Sequence
-from typing import TypeVar
 
 from msgspec import Struct, field
 from msgspec.structs import replace
@@ -15,8 +14,6 @@ from consensus.model.app_spec import RELEASE_LABEL, STACK_LABEL, AppSpec
 from consensus.model.mounts import ScratchMount, VolumeMount, mount_paths, normalize_path
 from consensus.model.side_container import SideContainer
 from consensus.model.task import Task
-
-C = TypeVar("C", bound=AppSpec | SideContainer)
 
 APP_LABEL, PATH_LABEL = "hivemind.anonymous.app", "hivemind.anonymous.path"
 """Labels that tell users what an anonymous volume was created for. They stay when the app is deleted."""
@@ -141,7 +138,7 @@ def add_anonymous_mounts(spec: AppSpec, mounts: Sequence[AnonymousMount]) -> App
     return mounted(spec, "", mounts).map_side_containers(lambda side: mounted(side, side.name, mounts))
 
 
-def mounted(container: C, name: str, mounts: Sequence[AnonymousMount]) -> C:
+def mounted[C: AppSpec | SideContainer](container: C, name: str, mounts: Sequence[AnonymousMount]) -> C:
     """Return `container` with those of `mounts` that belong to the container `name` added as single-writer volumes.
 
     They replace any other mounts at the same paths.
@@ -173,7 +170,7 @@ def upgrade_legacy_volumes(spec: AppSpec) -> AppSpec:
     return _scratch_to_anonymous(spec).map_side_containers(_scratch_to_anonymous)
 
 
-def _scratch_to_anonymous(container: C) -> C:
+def _scratch_to_anonymous[C: AppSpec | SideContainer](container: C) -> C:
     former = [mount for mount in container.scratch if not mount.memory and mount.name is None]
     if not former:
         return container
@@ -189,6 +186,6 @@ def downgrade_anonymous_volumes(spec: AppSpec) -> AppSpec:
     return _anonymous_to_scratch(replace(spec, image_volumes="keep")).map_side_containers(_anonymous_to_scratch)
 
 
-def _anonymous_to_scratch(container: C) -> C:
+def _anonymous_to_scratch[C: AppSpec | SideContainer](container: C) -> C:
     scratch = [ScratchMount(mount_path=path) for path in container.anonymous_volumes]
     return replace(container, scratch=[*container.scratch, *scratch], anonymous_volumes=[])

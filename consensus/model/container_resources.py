@@ -1,13 +1,11 @@
 """A container's CPU and memory requests and limits."""
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Annotated, TypeVar
+from typing import Annotated
 
 from msgspec import Meta, Struct
 
 from consensus.model.sizes_and_durations import MAX_BYTES, Memory, catch_parse_problems, memory_bytes
-
-N = TypeVar("N", int, float)
 
 
 class Resources(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -79,6 +77,6 @@ def _sum_bytes_capped(sizes: Iterable[int]) -> int:
     return min(sum(sizes), MAX_BYTES)
 
 
-def _combine_limits(combine: Callable[[Iterable[N]], N], limits: Sequence[N | None]) -> N | None:
+def _combine_limits[N: (int, float)](combine: Callable[[Iterable[N]], N], limits: Sequence[N | None]) -> N | None:
     known = [limit for limit in limits if limit is not None]
     return combine(known) if len(known) == len(limits) else None

@@ -4,7 +4,7 @@ Source: the reference grammar of the distribution project, ``[HOST[:PORT]/]PATH[
 """
 
 from collections.abc import Iterator, Mapping
-from typing import Annotated, Any, Protocol, TypeVar
+from typing import Annotated, Any, Protocol
 
 from msgspec import Meta, Struct
 from msgspec.structs import replace
@@ -35,15 +35,12 @@ class HasImage(Protocol):
     def image_architectures(self) -> list[str]: ...
 
 
-N = TypeVar("N", bound=HasImage)
-
-
 def lacks_digest(one: HasImage) -> bool:
     """Return whether the spec has an image whose digest is not yet known."""
     return one.image is not None and not one.image_digest and not get_digest_from_reference(one.image)
 
 
-def with_digest(one: N, resolved: Mapping[str, ImageFound]) -> N:
+def with_digest[N: HasImage](one: N, resolved: Mapping[str, ImageFound]) -> N:
     """Return the spec with its image's digest and architectures filled in from `resolved`.
 
     An existing digest is kept.

@@ -1,7 +1,6 @@
 """Lists the images used by app specs, job specs and update strategies, and pins them to digests."""
 
 from collections.abc import Iterator, Mapping
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -12,8 +11,6 @@ from consensus.model.job import JobSpec
 from consensus.model.side_container import SideContainer
 from consensus.model.update_strategy import ABTesting, Strategy, Variant
 from consensus.model.workload import WorkloadSpec
-
-C = TypeVar("C", bound=AppSpec | SideContainer)
 
 
 def digests_by_image(spec: WorkloadSpec) -> dict[str, ImageFound]:
@@ -31,7 +28,7 @@ def replace_digests(spec: AppSpec, found: Mapping[str, ImageFound]) -> AppSpec:
     Containers with the pull policy ``never`` are left unchanged.
     """
 
-    def renew(container: C) -> C:
+    def renew[C: AppSpec | SideContainer](container: C) -> C:
         new = found.get(container.image)
         if new is None or container.pull_policy == "never":
             return container

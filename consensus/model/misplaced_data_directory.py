@@ -8,7 +8,6 @@ once the variable changes. This module does no I/O.
 import re
 from collections.abc import Callable, Iterator
 from itertools import pairwise
-from typing import TypeVar
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -19,7 +18,6 @@ from consensus.model.mounts import DataMount
 from consensus.model.secret_references import PREFIX, REFERENCE, expand_references
 from consensus.model.side_container import SideContainer
 
-C = TypeVar("C", AppSpec, SideContainer)
 ReadSecret = Callable[[DataMount], bytes]
 """A function that returns the secret value that a container receives from a mount."""
 _OPTIONS = {"-D": True, "data_directory": True, "--data_directory": True, "--datadir": False, "--dir": False}
@@ -63,7 +61,7 @@ def find_misplaced_directory(container: AppSpec | SideContainer, read: ReadSecre
     return None
 
 
-def restore_original_path(container: C, found: MisplacedDirectory) -> C:
+def restore_original_path[C: (AppSpec, SideContainer)](container: C, found: MisplacedDirectory) -> C:
     """Return the container spec with the misplaced path replaced by the original path."""
 
     def repair(words: list[str] | None) -> list[str] | None:

@@ -1,7 +1,6 @@
 """Metadata about the API request behind a Raft command: user, preconditions and idempotency key."""
 
 from collections.abc import Mapping
-from typing import TypeVar
 
 from msgspec import Struct
 
@@ -105,14 +104,11 @@ class StoredResponse(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return bool(self.node_id)
 
 
-R = TypeVar("R", OnceRecord, StoredResponse)
-
-
 def scope_idempotency_key(user_id: str, key: str) -> str:
     """Prefix an idempotency key with the user id, so that equal keys of different users do not collide."""
     return f"{user_id}/{key}"
 
 
-def find_unexpired_record(rows: Mapping[str, R], key: str, now_s: float) -> R | None:
+def find_unexpired_record[R: (OnceRecord, StoredResponse)](rows: Mapping[str, R], key: str, now_s: float) -> R | None:
     row = rows.get(key)
     return None if row is None or row.time_s <= now_s - ONCE_TTL_S else row

@@ -7,7 +7,7 @@ Validation, API and command line are derived from these types.
 import re
 import types
 from collections.abc import Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from msgspec import Struct, inspect
@@ -25,7 +25,6 @@ from consensus.model.trusted_ca_settings import TlsSettings
 from consensus.model.volume_settings import VolumeSettings
 
 Value = bool | int | float | str
-T = TypeVar("T", bound=Struct)
 SECTIONS: Mapping[str, type[Struct]] = types.MappingProxyType(
     {
         "scheduler": SchedulerSettings,
@@ -124,7 +123,7 @@ def get_setting_definitions() -> Mapping[str, SettingDefinition]:
     return _DEFINITIONS
 
 
-def read_settings_section(settings: Mapping[str, Setting], section: type[T]) -> T:
+def read_settings_section[T: Struct](settings: Mapping[str, Setting], section: type[T]) -> T:
     """Return the effective settings of one section."""
     return section(**read_explicit_settings(settings, section))
 

@@ -8,7 +8,7 @@ never mixes parts of two health checks or two routes.
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from operator import attrgetter
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec import Struct
 from msgspec.structs import asdict, replace
@@ -19,8 +19,6 @@ from consensus.model.container_settings import ContainerSettings
 from consensus.model.http_route import HttpRoute
 from consensus.model.mounts import DataMount
 
-T = TypeVar("T")
-C = TypeVar("C", bound=ContainerSettings)
 Path = tuple[str, ...]
 """The location of a value in a spec, such as ``("env", "DEBUG")``.
 
@@ -103,7 +101,7 @@ def list_differing_paths(old: object, new: object, path: Path = ()) -> Iterator[
         yield from list_differing_paths(before.get(key, _ABSENT), after.get(key, _ABSENT), (*path, key))
 
 
-def merge_three_way(target: T, old: T, new: T, accepts: Callable[[Path, bool], bool], path: Path = ()) -> T:
+def merge_three_way[T](target: T, old: T, new: T, accepts: Callable[[Path, bool], bool], path: Path = ()) -> T:
     """Apply the changes between `old` and `new` to `target`, and return the result.
 
     `accepts` is called for each change with the path and a conflict flag, which is true if `target` differs from both
@@ -140,7 +138,7 @@ def _interleave_keys(own: Mapping[str, Any], other: Mapping[str, Any]) -> list[s
     return [*(each for key in own for each in (*ahead.get(key, ()), key)), *added]
 
 
-def sort_keyed_lists(container: C) -> C:
+def sort_keyed_lists[C: ContainerSettings](container: C) -> C:
     """Return the container with its order-independent lists sorted: mounts, ports, routes and dependencies."""
     lists = {name: items for name in _UNORDERED_KEYS if len(items := getattr(container, name, ())) > 1}
     return replace(container, **{name: sorted(items, key=repr) for name, items in lists.items()})

@@ -6,7 +6,7 @@ keyed list, or a field of a sidecar. Patches and merges therefore have the same 
 
 from collections.abc import Iterable, Iterator, Mapping
 from functools import cache
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from msgspec import Struct
@@ -20,7 +20,6 @@ from consensus.model.regex_error_messages import reword_regex_error
 from consensus.model.side_container import SideContainer
 from consensus.model.spec_merge import MOUNT_FIELDS, SIDE_FIELDS, Path, is_keyed_list, split_into_mergeable_parts
 
-C = TypeVar("C", bound=ContainerSettings)
 IDENTITY_FIELDS = ("name", "namespace", "kind")
 """The fields that identify a service. A patch cannot change them."""
 _SPECS = (AppSpec, JobSpec)
@@ -152,7 +151,7 @@ def list_overridden_paths(container: ContainerSettings, entries: Iterable[PatchE
             yield each.path
 
 
-def apply_patch(container: C, entries: Iterable[PatchEntry]) -> tuple[C, list[Path]]:
+def apply_patch[C: ContainerSettings](container: C, entries: Iterable[PatchEntry]) -> tuple[C, list[Path]]:
     """Apply a patch, and return the patched container and the paths that could not be applied.
 
     A path cannot be applied if the container lacks it, such as an app-only field in a job.
@@ -199,7 +198,7 @@ def _patch_field(value: Any, field: FieldInfo, entries: list[PatchEntry], unused
     return list(items.values())
 
 
-def _drop_conflicting_mounts(container: C, entries: Mapping[str, list[PatchEntry]]) -> C:
+def _drop_conflicting_mounts[C: ContainerSettings](container: C, entries: Mapping[str, list[PatchEntry]]) -> C:
     """Remove mounts of other kinds from the container paths at which the patch adds a mount."""
     owners = {each.path[1]: name for name in MOUNT_FIELDS for each in entries.get(name, ()) if each.value is not None}
     if not owners:

@@ -5,8 +5,6 @@ applied with no more than their author's permissions. A deploy records the versi
 `ReplacedObjects.settings_version`.
 """
 
-from typing import TypeVar
-
 import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
@@ -21,7 +19,6 @@ from consensus.model.spec_merge import make_route_key
 from consensus.model.spec_patch import PatchEntry
 from consensus.model.stack_build_settings import StackBuild
 
-T = TypeVar("T")
 SETTINGS_SECRET = "hivemind.settings"
 Amount = int | float | str
 _NO_BUILD = StackBuild()
@@ -275,7 +272,7 @@ class StackSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
             return own
         parent, removed = self.get_service(own.extends), {each.path for each in own.patch if each.value is None}
 
-        def inherit(field: str, values: dict[str, T]) -> dict[str, T]:
+        def inherit[T](field: str, values: dict[str, T]) -> dict[str, T]:
             return {key: each for key, each in values.items() if removed.isdisjoint(((field,), (field, key)))}
 
         return replace(

@@ -9,7 +9,7 @@ against the rows when a snapshot is written and when it is read.
 import struct
 import zlib
 from collections.abc import Iterable, Iterator
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from msgspec import Struct
@@ -28,7 +28,6 @@ from consensus.store.persistent_map import Map
 from consensus.store.state import State
 from consensus.store.tables import TABLES
 
-K = TypeVar("K")
 SCHEMA = 3
 _ROWS_PER_CHUNK = 50
 """Maximum rows per chunk. This many tasks encode in about 0.1 ms, and as many large specs in 1 ms.
@@ -157,7 +156,7 @@ def _split_chunks(data: bytes | memoryview) -> Iterator[tuple[str, memoryview]]:
         at += length
 
 
-def _order_keys_stably(keys: Iterable[K]) -> Iterator[K]:
+def _order_keys_stably[K](keys: Iterable[K]) -> Iterator[K]:
     """Yield the keys in an order that is the same on all nodes.
 
     Sorting 300,000 keys at once would block the event loop for 0.2 s, so they are sorted in buckets.

@@ -10,11 +10,7 @@ Existing libraries either have no wheels for current Python versions, or iterate
 from collections.abc import ItemsView, Iterable, Iterator, KeysView, Mapping, ValuesView
 from itertools import chain, compress, filterfalse, repeat
 from operator import is_not
-from typing import Any, TypeVar, overload
-
-K = TypeVar("K")
-V = TypeVar("V")
-D = TypeVar("D")
+from typing import Any, overload
 
 SMALL = 32
 """Maps with at most this many entries use a single shard."""
@@ -22,7 +18,7 @@ _new = object.__new__
 _MISSING = object()
 
 
-class Map(Mapping[K, V]):
+class Map[K, V](Mapping[K, V]):
     """An immutable mapping, constructed like `dict`. Its iteration order is arbitrary and differs between nodes."""
 
     __slots__ = ("_mask", "_shards", "_size")
@@ -48,7 +44,7 @@ class Map(Mapping[K, V]):
     @overload
     def get(self, key: K, /) -> V | None: ...
     @overload
-    def get(self, key: K, default: V | D, /) -> V | D: ...
+    def get[D](self, key: K, default: V | D, /) -> V | D: ...
     def get(self, key: K, default: Any = None, /) -> Any:
         return self._shards[hash(key) & self._mask].get(key, default)
 
@@ -146,7 +142,7 @@ class Map(Mapping[K, V]):
 EMPTY: Map[Any, Any] = Map()
 
 
-class _Keys(KeysView[K]):
+class _Keys[K](KeysView[K]):
     __slots__ = ()
     _mapping: Map[K, Any]
 
@@ -154,7 +150,7 @@ class _Keys(KeysView[K]):
         return iter(self._mapping)
 
 
-class _Values(ValuesView[V]):
+class _Values[V](ValuesView[V]):
     __slots__ = ()
     _mapping: Map[Any, V]
 
@@ -162,7 +158,7 @@ class _Values(ValuesView[V]):
         return chain.from_iterable(map(dict.values, self._mapping._shards))
 
 
-class _Items(ItemsView[K, V]):
+class _Items[K, V](ItemsView[K, V]):
     __slots__ = ()
     _mapping: Map[K, V]
 

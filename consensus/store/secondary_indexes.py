@@ -8,7 +8,7 @@ name without its namespace.
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from consensus.model.app import App
 from consensus.model.app_spec import HOOK_LABEL, STACK_LABEL, AppSpec
@@ -25,7 +25,6 @@ from consensus.model.volume import COMPOSE_NAME_LABEL
 from consensus.model.workload import WorkloadSpec
 from consensus.store.persistent_map import EMPTY, Map
 
-K = TypeVar("K")
 SpecKey = tuple[str, int]
 Members = tuple[Any, ...] | Map[Any, None]
 """The keys of the rows that match one term.
@@ -41,7 +40,7 @@ _BY_TABLE: dict[str, list[SecondaryIndex[Any]]] = defaultdict(list)
 
 
 @dataclass(frozen=True, slots=True)
-class SecondaryIndex(Generic[K]):
+class SecondaryIndex[K]:
     """A secondary index on a table whose keys have the type `K`.
 
     Attributes:

@@ -6,7 +6,7 @@ entries are applied.
 """
 
 from collections.abc import Collection, Hashable, Iterable, Iterator
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any
 
 from msgspec import Struct
 from msgspec.structs import astuple
@@ -83,7 +83,6 @@ from consensus.store.anonymous_volumes import list_anonymous_mounts
 from consensus.store.persistent_map import EMPTY, Map
 from consensus.store.table_declaration import TableDeclaration
 
-K = TypeVar("K")
 Keys = Map[str, None]
 _WithNamespace = (
     Deployment | Service | Volume | Secret | ConfigFile | ClusterImage | Pipeline | PipelineRun | Certificate | KeptCopy
@@ -321,17 +320,17 @@ class State(Struct, frozen=True, kw_only=True):
     def is_restore_rehearsal(self) -> bool:
         return self.cluster is not None and self.cluster.rehearsal
 
-    def find(self, lookup: secondary_indexes.SecondaryIndex[K], *terms: Hashable) -> list[K]:
+    def find[K](self, lookup: secondary_indexes.SecondaryIndex[K], *terms: Hashable) -> list[K]:
         """Query a secondary index: return the sorted keys of the rows that match any of `terms`."""
         index = self.found_by.get(lookup.name, EMPTY)
         return sorted({key for term in terms for key in index.get(term, ())})
 
-    def get_indexed_keys(self, lookup: secondary_indexes.SecondaryIndex[K], term: Hashable) -> Collection[K]:
+    def get_indexed_keys[K](self, lookup: secondary_indexes.SecondaryIndex[K], term: Hashable) -> Collection[K]:
         """Return the keys that a secondary index holds for `term`, unsorted and without copying them."""
         members: Collection[K] = self.found_by.get(lookup.name, EMPTY).get(term, ())
         return members
 
-    def list_terms(self, lookup: secondary_indexes.SecondaryIndex[K]) -> Collection[Any]:
+    def list_terms[K](self, lookup: secondary_indexes.SecondaryIndex[K]) -> Collection[Any]:
         """Return all terms in a secondary index, in no particular order."""
         return self.found_by.get(lookup.name, EMPTY)
 

@@ -7,7 +7,6 @@ captured first and files afterwards, so that no database row refers to a file th
 from collections.abc import Callable, Collection, Mapping
 from functools import partial
 from types import MappingProxyType
-from typing import TypeVar
 
 import trio
 from msgspec.structs import replace
@@ -20,8 +19,6 @@ from runtime.backups.capture.rpcs import Dumping, Finishing, Freezing, Opening, 
 from runtime.peers.rpc import NodeRpc, Service
 from runtime.volumes.results import DumpFailed, VolumeError
 
-S = TypeVar("S", bound=Step)
-R = TypeVar("R")
 _ATTEMPTS = 3
 
 
@@ -169,7 +166,7 @@ class StackCapture:
         await self._call(rpcs.FREEZE, volumes, Freezing, limit_s=limit_s)
         return max(await self._call(rpcs.CAPTURE, volumes, Step), default="")
 
-    async def _call(
+    async def _call[S: Step, R](
         self, service: Service[S, R], volumes: Collection[str], make: Callable[..., S], **fields: object
     ) -> list[R]:
         """Run a step concurrently on the nodes of `volumes`. The first error cancels the wait for the other nodes."""

@@ -9,7 +9,7 @@ import hashlib
 import hmac
 from collections.abc import Mapping
 from datetime import datetime
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import urlsplit
 
 import httpx2
@@ -38,7 +38,6 @@ _NUMBER_BYTES = 32
 """The size of a P-256 integer, as used in signatures and public keys."""
 ACCOUNT_ERRORS = ("accountDoesNotExist", "unauthorized")
 """The ACME error types that may mean that the account no longer exists."""
-T = TypeVar("T")
 
 
 class AcmeError(Exception):
@@ -155,9 +154,6 @@ class Authorization(Struct, frozen=True):
         return any(one.status == "pending" and one.error is not None for one in self.challenges)
 
 
-Pending = TypeVar("Pending", Order, Authorization)
-
-
 class ExternalAccount(Struct, frozen=True):
     """The credentials for external account binding (EAB), which some CAs require. `key` is never shown."""
 
@@ -267,7 +263,7 @@ class AcmeClient:
         window = self._decode(answer, RenewalInfo).suggested_window
         return window if window.start.timestamp() < window.end.timestamp() else None
 
-    async def get(self, url: str, kind: type[T]) -> T:
+    async def get[T](self, url: str, kind: type[T]) -> T:
         return self._decode(await self._post(url, None), kind)
 
     async def request_validation(self, challenge: Challenge) -> None:
@@ -288,7 +284,7 @@ class AcmeClient:
         """Download the certificate chain, in PEM."""
         return (await self._post(url, None)).text
 
-    async def poll_until_settled(
+    async def poll_until_settled[Pending: (Order, Authorization)](
         self, url: str, kind: type[Pending], *, unsettled: tuple[str, ...], timeout_s: float
     ) -> Pending:
         """Poll the order or authorization at `url` until its status is not in `unsettled`, and return it.
@@ -398,7 +394,7 @@ class AcmeClient:
             raise AcmeError(f"{self.host}: not an ACME server: its response has no Location")
         return str(answer.headers["location"])
 
-    def _decode(self, answer: httpx2.Response, kind: type[T]) -> T:
+    def _decode[T](self, answer: httpx2.Response, kind: type[T]) -> T:
         try:
             return msgspec.json.decode(answer.content, type=kind)
         except msgspec.MsgspecError as error:

@@ -1,7 +1,7 @@
 """Decode the API's HTTP responses into results or errors. Does no I/O."""
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol
 
 import msgspec
 from msgspec import Struct
@@ -11,7 +11,6 @@ from hivemind.client.errors import ApiError, UnexpectedAnswer, is_stale
 if TYPE_CHECKING:
     from hivemind.client.models import Page
 
-T = TypeVar("T")
 RETRYABLE = frozenset({429, 502, 503, 504})
 """The HTTP statuses on which a request is retried.
 
@@ -87,7 +86,7 @@ def retry_after_s(answer: Answer) -> float:
     return float(text) if text.isdecimal() else 0.0
 
 
-def typed(data: Any, kind: type[T]) -> T:
+def typed[T](data: Any, kind: type[T]) -> T:
     """Convert `data` to the type `kind`.
 
     Raises UnexpectedAnswer if it does not fit, which can happen with a server of another version.
@@ -98,7 +97,7 @@ def typed(data: Any, kind: type[T]) -> T:
         raise UnexpectedAnswer(f"unexpected response from the server: {error}") from error
 
 
-def page_of(data: Any, key: str, kind: type[T]) -> Page[T]:
+def page_of[T](data: Any, key: str, kind: type[T]) -> Page[T]:
     """Convert a paginated response, whose items are under `key`, to a `Page`. Raises UnexpectedAnswer."""
     from hivemind.client.models import Page
 

@@ -11,7 +11,7 @@ __all__ = ["ClientEvent", "follow"]
 
 async def follow(
     server: str, credentials: Credentials | None, params: Mapping[str, str], since: str | None, *, ca: str | None = None
-) -> AsyncGenerator[ClientEvent, None]:
+) -> AsyncGenerator[ClientEvent]:
     """Stream the events after the event ID `since`, or only new events if it is None.
 
     `params` may contain `types` and `resources`, as comma-separated lists. See `Client.events`, and see `Client` for

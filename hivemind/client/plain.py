@@ -8,7 +8,7 @@ import time
 import zlib
 from collections.abc import AsyncGenerator, AsyncIterator, Coroutine, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager, contextmanager
-from typing import TYPE_CHECKING, Any, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Self
 from urllib.parse import urlsplit
 
 from msgspec import Struct
@@ -28,7 +28,6 @@ if TYPE_CHECKING:
     from hivemind.client._async.output import AsyncPieces
     from hivemind.client.models import Scalar
 
-T = TypeVar("T")
 _GZIP_WBITS = 31
 """The zlib `wbits` value that selects the gzip format."""
 
@@ -43,7 +42,7 @@ def is_plain(servers: Sequence[str], ca: str | None = None) -> bool:
     return ca is not None or all(url.scheme == "http" for url in urls) or are_known()
 
 
-def finished(work: Coroutine[Any, Any, T]) -> T:
+def finished[T](work: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine without an event loop and return its result. It may await only `PlainClient` methods."""
     try:
         work.send(None)
@@ -104,7 +103,7 @@ class PlainClient(AsyncRequests):
         if refusal is not None:
             checked(_HttpResponse(status, found, refusal))
 
-        async def pieces() -> AsyncGenerator[bytes, None]:
+        async def pieces() -> AsyncGenerator[bytes]:
             read = connection.pieces()
             while True:
                 with self._translate_errors(server):

@@ -5,7 +5,7 @@ A role's credentials come from the machine's metadata server, which has the same
 
 import time
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import httpx2
 import msgspec
@@ -18,13 +18,12 @@ from hivemind.cloud.aws import AwsKey
 from hivemind.cloud.http_client import Authorise, parse_json_object
 from runtime.request_errors import REQUEST_ERRORS, describe_error
 
-T = TypeVar("T")
 _RENEWAL_MARGIN_S = 300.0
 """How long before they expire credentials are renewed."""
 _METADATA_TIMEOUT_S = 3.0
 
 
-class ExpiringCache(Generic[T]):
+class ExpiringCache[T]:
     """A cached value that is fetched again shortly before it expires. Call the instance to get the value.
 
     `fetch` returns the value and its lifetime in seconds.

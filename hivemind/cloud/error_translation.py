@@ -1,7 +1,6 @@
 """Wrap cloud drivers so that malformed or slow provider responses raise CloudAway (provider unavailable)."""
 
 from collections.abc import Awaitable
-from typing import TypeVar
 
 import structlog
 import trio
@@ -10,7 +9,6 @@ from api.interfaces.cloud_types import CloudAway, CloudNetwork, Instance, Instan
 from hivemind.cloud.addresses.driver import AddressDriver, CandidateHost, ProviderAddress
 from hivemind.cloud.driver import Driver, InstanceRequest
 
-T = TypeVar("T")
 log = structlog.get_logger()
 RESPONSE_TIMEOUT_S = 25.0
 """The timeout for a provider call. It is below the 30 s that API clients wait."""
@@ -27,7 +25,7 @@ _PARSE_ERRORS = (LookupError, TypeError, ValueError, AttributeError, SyntaxError
 """
 
 
-async def await_provider_response(provider: str, answer: Awaitable[T], *, within_s: float = RESPONSE_TIMEOUT_S) -> T:
+async def await_provider_response[T](provider: str, answer: Awaitable[T], *, within_s: float = RESPONSE_TIMEOUT_S) -> T:
     """Await the driver call `answer`, and raise CloudAway if it times out or cannot parse the response.
 
     `provider` is the provider's name, for error messages.
@@ -82,7 +80,7 @@ class ErrorTranslatingDriver:
     async def networks(self) -> list[CloudNetwork]:
         return await self._await_response(self._driver.networks())
 
-    async def _await_response(self, answer: Awaitable[T], *, within_s: float = RESPONSE_TIMEOUT_S) -> T:
+    async def _await_response[T](self, answer: Awaitable[T], *, within_s: float = RESPONSE_TIMEOUT_S) -> T:
         return await await_provider_response(self._provider, answer, within_s=within_s)
 
 
@@ -102,5 +100,5 @@ class ErrorTranslatingAddressDriver:
     async def assign_address(self, address: ProviderAddress, host: CandidateHost) -> None:
         await self._await_response(self._driver.assign_address(address, host))
 
-    async def _await_response(self, answer: Awaitable[T]) -> T:
+    async def _await_response[T](self, answer: Awaitable[T]) -> T:
         return await await_provider_response(self._provider, answer, within_s=ADDRESS_RESPONSE_TIMEOUT_S)

@@ -4,7 +4,7 @@ Using a single node makes it possible to stay within the providers' rate limits.
 """
 
 from collections.abc import Awaitable, Callable
-from typing import Any, Literal, TypeVar, cast
+from typing import Any, Literal, cast
 from uuid import uuid4
 
 import msgspec
@@ -33,8 +33,6 @@ from hivemind.cloud.prices import PRICE_WAIT_S, REQUIRED_PRICE_WAIT_S
 from runtime.container_access import NodeUnreachable
 from runtime.peers.responses import ErrorCodeMapping
 from runtime.peers.rpc import NodeRpc, Service
-
-T = TypeVar("T")
 
 
 class _Check(Struct, frozen=True, tag=True):
@@ -135,7 +133,7 @@ class CloudProviderGateway:
     async def networks(self, provider: str) -> list[CloudNetwork]:
         return await self._call_leader(_Offers(provider, "networks"), list[CloudNetwork])
 
-    async def _call_leader(self, question: _ProviderRequest, kind: type[T] | None) -> T:
+    async def _call_leader[T](self, question: _ProviderRequest, kind: type[T] | None) -> T:
         """Send a request to the leader, and convert the result to `kind`. Raises CloudError or GatewayError."""
         leader = self._leader()
         if leader is None:

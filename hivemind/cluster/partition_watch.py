@@ -8,7 +8,7 @@ observes before it acts.
 """
 
 from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Set
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import msgspec
 import structlog
@@ -48,12 +48,11 @@ _PROBE_TIMEOUT_S = 20.0
 _MAX_PINGS = 32
 _MAX_NAMED = 3
 
-K = TypeVar("K", bound=Hashable)
 Link = tuple[str, str]
 """A directed link: (source node, target node)."""
 
 
-class _SetMemberAgeTracker(Generic[K]):
+class _SetMemberAgeTracker[K: Hashable]:
     """Tracks how long each member of a changing set has been in the set."""
 
     def __init__(self) -> None:

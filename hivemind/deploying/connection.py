@@ -1,7 +1,7 @@
 """The cluster connection interface that the deploy library uses, with helpers for paginated lists."""
 
 from collections.abc import Awaitable, Callable, Coroutine
-from typing import TYPE_CHECKING, Any, Protocol, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol, Self
 
 if TYPE_CHECKING:
     from hivemind.client import Client
@@ -9,7 +9,6 @@ if TYPE_CHECKING:
 
 
 _PAGE_SIZE = 1000
-T = TypeVar("T")
 
 
 class Connection(Protocol):
@@ -21,10 +20,10 @@ class Connection(Protocol):
     def with_namespace(self, namespace: str | None) -> Self:
         """Return the same connection for another namespace. With None, lists cover all that the user may see."""
 
-    def ask(self, work: Callable[[AsyncRequests], Coroutine[Any, Any, T]]) -> T:
+    def ask[T](self, work: Callable[[AsyncRequests], Coroutine[Any, Any, T]]) -> T:
         """Call `work` with a lightweight API client, and return its result. `work` must await only that client."""
 
-    def run(self, work: Callable[[Client], Awaitable[T]]) -> T:
+    def run[T](self, work: Callable[[Client], Awaitable[T]]) -> T:
         """Run `work` under trio with a full API client, and return its result."""
 
 

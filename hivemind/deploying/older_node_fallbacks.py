@@ -1,7 +1,7 @@
 """Fallbacks for deploying to older nodes, which reject newer query parameters and request fields."""
 
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from hivemind.client.error_text import is_unknown_field, is_unknown_parameter, needs_feature_level
 from hivemind.client.errors import ApiError
@@ -9,8 +9,6 @@ from hivemind.deploying.events import DeployWarning, Report
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
-
-T = TypeVar("T")
 
 
 def is_stack_deploy_unsupported(error: ApiError) -> bool:
@@ -36,7 +34,7 @@ def drop_decrypted_field_if_rejected(body: Mapping[str, Any], error: ApiError, r
     return _without_field(body, "decrypted")
 
 
-def send_with_optional_param(send: Callable[..., T], name: str) -> T:
+def send_with_optional_param[T](send: Callable[..., T], name: str) -> T:
     """Call `send` with the query parameter `name` set to true, and retry without it if the node rejects it."""
     try:
         return send(**{name: "true"})

@@ -2,7 +2,6 @@
 
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TypeVar
 
 import trio
 
@@ -10,10 +9,8 @@ from consensus.model.trusted_ca_settings import TRUSTED_CA
 from consensus.replica.state_machine import StateMachine
 from runtime.supervision.restarts import run_with_restarts
 
-S = TypeVar("S")
 
-
-async def run_with_current_settings(
+async def run_with_current_settings[S](
     fsm: StateMachine, read: Callable[[], S], act: Callable[[S], Awaitable[None]]
 ) -> None:
     """Run `act` with the settings that `read` returns. When they change, cancel it and run it again.
@@ -28,7 +25,7 @@ async def run_with_current_settings(
             nursery.cancel_scope.cancel()
 
 
-async def run_export_unless_suspended(
+async def run_export_unless_suspended[S](
     fsm: StateMachine, read: Callable[[], S], explain_stop: Callable[[], str], act: Callable[[S], Awaitable[None]]
 ) -> None:
     """Run `act` with the settings that `read` returns, and restart it when they change.
@@ -46,7 +43,7 @@ async def run_export_unless_suspended(
     )
 
 
-async def _wait_for_settings_change(fsm: StateMachine, read: Callable[[], S], settings: S) -> None:
+async def _wait_for_settings_change[S](fsm: StateMachine, read: Callable[[], S], settings: S) -> None:
     """Wait until `read` returns something other than `settings`."""
     while read() == settings:
         # Watch alerts too: one is raised when an export is suspended because of its owner, and resolved when it

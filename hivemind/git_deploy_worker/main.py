@@ -8,7 +8,7 @@ import resource
 import sys
 from collections.abc import Awaitable, Callable, Coroutine
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 import msgspec
@@ -35,7 +35,6 @@ from runtime.pipelines.deploy_process_protocol import (
     DeployRequest,
 )
 
-T = TypeVar("T")
 _MEMORY_BYTES = 4 * 1024**3
 
 
@@ -50,11 +49,11 @@ class LoopbackConnection(Struct, frozen=True):
     def with_namespace(self, namespace: str | None) -> LoopbackConnection:
         return replace(self, namespace=namespace)
 
-    def ask(self, work: Callable[[AsyncRequests], Coroutine[Any, Any, T]]) -> T:
+    def ask[T](self, work: Callable[[AsyncRequests], Coroutine[Any, Any, T]]) -> T:
         with PlainClient(self._url, credentials=Token(self.token), namespace=self.namespace) as client:
             return finished(work(client))
 
-    def run(self, work: Callable[[Client], Awaitable[T]]) -> T:
+    def run[T](self, work: Callable[[Client], Awaitable[T]]) -> T:
         async def with_client() -> T:
             async with Client(self._url, credentials=Token(self.token), namespace=self.namespace) as client:
                 return await work(client)

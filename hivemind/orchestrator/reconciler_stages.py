@@ -8,7 +8,6 @@ and no stage changes another stage's record: see `ChangedNames`.
 import operator
 from collections.abc import Callable, Collection, Sequence, Set
 from functools import partial
-from typing import TypeVar
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -49,14 +48,11 @@ from hivemind.orchestrator.timers import Timers
 from runtime.supervision.error_boundary import catch_and_report, leave_out_failing
 
 INF = float("inf")
-T = TypeVar("T")
 
 GLOBAL_APPS, JOBS, RUNS, ALERTS, REPLICAS, ROLLING = "global apps", "jobs", "runs", "alerts", "replicas", "rolling"
 NEW_VERSIONS, IMAGE_ALERTS, FOLLOWERS = "new versions", "image alerts", "followers"
 """Names of the stages that examine only the apps and jobs that changed."""
 SIZE_OF_APP = 10
-
-_Plan = TypeVar("_Plan")
 
 
 class ReconcilerCall(Struct, frozen=True):
@@ -430,9 +426,9 @@ class ReconcilerStages:
         return ReconcilerCall("rebalancing", size, lambda: leave_out_failing("app", apps, balance))
 
 
-def _plan_expiry_with_safe_time(
-    plan: Callable[[State, float, ClockJumps], tuple[_Plan, float]], state: State, wall_s: float
-) -> tuple[_Plan, float]:
+def _plan_expiry_with_safe_time[Plan](
+    plan: Callable[[State, float, ClockJumps], tuple[Plan, float]], state: State, wall_s: float
+) -> tuple[Plan, float]:
     """Run a planner that expires objects, giving it a time that has certainly passed even if the clock is wrong.
 
     Return its commands and the time of its next run. While the clock is untrusted, that run is scheduled soon.
@@ -457,7 +453,7 @@ def _make_call_skipping_errors(
     return ReconcilerCall(stage, size, lambda: leave_out_failing(kind, names, plan)) if names else None
 
 
-def _plan_unplaced_skipping_errors(state: State, plan: Callable[[State], T]) -> T:
+def _plan_unplaced_skipping_errors[T](state: State, plan: Callable[[State], T]) -> T:
     """Return `plan(state)`, leaving out the unplaced tasks of any app for which it raises.
 
     Those tasks stay unplaced.

@@ -4,7 +4,7 @@ A machine without power resets no connection, so a pending request looks like a 
 """
 
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 import trio
 
@@ -14,12 +14,11 @@ from hivemind.terminal.notes_and_exit_codes import print_note
 if TYPE_CHECKING:
     from hivemind.client import Client
 
-T = TypeVar("T")
 _PAUSE_S = 1.0
 _SILENCE_S = 3.0
 
 
-async def run_noting_silence(client: Client, work: Callable[[], Awaitable[T]]) -> T:
+async def run_noting_silence[T](client: Client, work: Callable[[], Awaitable[T]]) -> T:
     """Return the result of `work`, and meanwhile print a note whenever the client's node falls silent.
 
     The node may only be slow, so the requests of `work` keep waiting for it, and fail over after their own timeout.

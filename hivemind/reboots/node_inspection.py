@@ -1,7 +1,6 @@
 """Query the nodes about their machines and floating addresses, for rolling reboots."""
 
 from collections.abc import Iterable
-from typing import TypeVar
 
 import structlog
 import trio
@@ -16,10 +15,8 @@ from runtime.peers.rpc import NodeRpc, Service
 
 log = structlog.get_logger()
 
-R = TypeVar("R")
 
-
-async def query_nodes(nodes: NodeRpc, node_ids: Iterable[str], service: Service[None, R]) -> dict[str, R]:
+async def query_nodes[R](nodes: NodeRpc, node_ids: Iterable[str], service: Service[None, R]) -> dict[str, R]:
     """Call `service` on the nodes concurrently. Return the responses by node ID, omitting nodes that failed."""
     answers: dict[str, R] = {}
 

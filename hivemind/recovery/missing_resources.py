@@ -7,7 +7,6 @@ import shlex
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import TypeVar
 
 from msgspec import Struct
 from nacl.exceptions import CryptoError
@@ -33,8 +32,6 @@ from consensus.queries.security import encrypted_values
 from consensus.queries.volumes.volume_groups import find_volume_group
 from consensus.store.state import State
 from hivemind.credentials.sealing import unseal
-
-_Row = TypeVar("_Row", Volume, ClusterImage, Secret)
 
 
 class MissingResource(Struct, frozen=True):
@@ -226,7 +223,9 @@ def list_undecryptable_values(state: State, member_keys: Sequence[bytes]) -> Ite
             yield MissingResource(f"the keys of backup schedule {name}", command)
 
 
-def _list_rows_without_test_clones(state: State, rows: Mapping[str, _Row]) -> list[tuple[str, _Row]]:
+def _list_rows_without_test_clones[Row: (Volume, ClusterImage, Secret)](
+    state: State, rows: Mapping[str, Row]
+) -> list[tuple[str, Row]]:
     """Return the rows sorted by key, excluding the temporary copies made by restore tests."""
     return [(key, row) for key, row in sorted(rows.items()) if not state.is_restore_test_namespace(row.namespace)]
 

@@ -59,7 +59,7 @@ class PruneResult(Struct, frozen=True, kw_only=True):
 
 async def prune_repository(
     repository: Repository, *, delete: Collection[str] = (), accepts_loss: bool = False, dry_run: bool = False
-) -> AsyncGenerator[PruneResult, None]:
+) -> AsyncGenerator[PruneResult]:
     """Prune the backups of each cluster that has not been replaced by a restore, yielding a result per stack.
 
     An error in one stack does not stop the others.

@@ -2,7 +2,6 @@
 
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import TypeVar
 
 import structlog
 import trio
@@ -64,7 +63,6 @@ _WATCHED_TABLES = (
 )
 _MIN_APPS_FOR_THREAD = 20
 _PULL_RETRY_S = 10.0
-T = TypeVar("T")
 
 
 class RestoreDriver:
@@ -147,7 +145,7 @@ class RestoreDriver:
             row, partial(decide_restore_step, state, row, self._deps.now_s(), clock.get_steps())
         )
 
-    async def _run_in_thread_if_large(self, row: Restore, make: Callable[[], T]) -> T:
+    async def _run_in_thread_if_large[T](self, row: Restore, make: Callable[[], T]) -> T:
         state = self._fsm.state
         apps = (
             row.contents.objects.apps

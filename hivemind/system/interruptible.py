@@ -2,13 +2,11 @@
 
 import sys
 from collections.abc import Awaitable, Callable
-from typing import TypeVar, TypeVarTuple
-
-T = TypeVar("T")
-Arguments = TypeVarTuple("Arguments")
 
 
-def run_interruptible(work: Callable[[*Arguments], Awaitable[T]], *arguments: *Arguments, can_prompt: bool = True) -> T:
+def run_interruptible[*Arguments, T](
+    work: Callable[[*Arguments], Awaitable[T]], *arguments: *Arguments, can_prompt: bool = True
+) -> T:
     """Run `work` under trio and return its result.
 
     Ctrl-C raises KeyboardInterrupt, possibly wrapped in an exception group. Without `can_prompt`, only the

@@ -254,7 +254,7 @@ class ImageLoader:
         load, failures = self._deps.load, list[StoreError]()
         assert load is not None
 
-        async def send() -> AsyncGenerator[bytes, None]:
+        async def send() -> AsyncGenerator[bytes]:
             progress = PullProgress(status="Downloading", current_bytes=0, total_bytes=sum(image.sizes))
             try:
                 async with aclosing(build_docker_load_archive(ImageBlobReader(opened), image)) as pieces:
@@ -276,7 +276,7 @@ class ImageLoader:
             raise failures[0]
 
 
-async def _fail_on_stall(pieces: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
+async def _fail_on_stall(pieces: AsyncIterator[bytes]) -> AsyncGenerator[bytes]:
     """Pass the chunks through, raising trio.TooSlowError if the stream stalls."""
     while True:
         with trio.fail_after(_STALL_S):

@@ -141,7 +141,7 @@ def _decompress(layer: IO[bytes]) -> Iterator[bytes]:
     yield from iter(partial(plain.read, CHUNK_BYTES), b"")
 
 
-async def build_docker_load_archive(blobs: ImageBlobReader, image: SavedImage) -> AsyncGenerator[bytes, None]:
+async def build_docker_load_archive(blobs: ImageBlobReader, image: SavedImage) -> AsyncGenerator[bytes]:
     """Yield a `docker load` archive of the image, without a tag.
 
     The manifest comes last, so that no engine loads a truncated archive.

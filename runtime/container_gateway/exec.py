@@ -7,7 +7,7 @@ code.
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
-from typing import Any, TypeAlias, TypeVar
+from typing import Any, TypeAlias
 
 import msgspec
 import trio
@@ -20,7 +20,6 @@ from runtime.peers.framing import FrameError, FrameReader, send_frame
 from runtime.peers.responses import GATEWAY_ERRORS, Response
 from runtime.peers.rpc import NodeRpc, StreamingService
 
-Q = TypeVar("Q")
 _Command: TypeAlias = AbstractAsyncContextManager[ExecStream]
 
 
@@ -104,7 +103,7 @@ class RemoteExec:
             await send_frame(self._stream, message)
 
 
-def _declare(name: str, request_type: type[Q], *, discards_input: bool) -> StreamingService[[Q], _Command]:
+def _declare[Q](name: str, request_type: type[Q], *, discards_input: bool) -> StreamingService[[Q], _Command]:
     """Define a peer service that opens an `ExecStream`.
 
     Leaving the client's context also closes the stream on the container's node. With `discards_input`, it also drops

@@ -11,7 +11,6 @@ import secrets
 import shlex
 from collections.abc import Callable, Collection
 from contextlib import AbstractAsyncContextManager
-from typing import TypeVar
 
 import msgspec
 import trio
@@ -26,7 +25,6 @@ from runtime.databases.required_settings import Configuration, SyncCommitOverrid
 from runtime.databases.wal_positions import Timeline, format_position, name_history, parse_timeline_history
 from runtime.tasks.container_spec import MARKER_DIRECTORY
 
-T = TypeVar("T")
 STREAM_SLOTS = f"{PREFIX}stream_"
 _FLUSHED = "pg_current_wal_flush_lsn() - '0/0'"
 _NOW_S = "extract(epoch FROM clock_timestamp())"
@@ -150,7 +148,7 @@ def explain_unsupported_server(facts: ServerFacts) -> str:
     return "it is a standby of another server, or is still recovering" if facts.is_standby else ""
 
 
-async def _select_as_struct(session: Session, columns: str, kind: type[T]) -> T:
+async def _select_as_struct[T](session: Session, columns: str, kind: type[T]) -> T:
     try:
         return msgspec.json.decode(await session.ask(f"SELECT to_json(one) FROM (SELECT {columns}) one"), type=kind)
     except msgspec.MsgspecError as error:

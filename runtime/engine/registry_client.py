@@ -15,7 +15,7 @@ import math
 import re
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import aclosing
-from typing import Any, TypeVar
+from typing import Any
 
 import anyio
 import anyio.to_thread
@@ -27,7 +27,6 @@ from runtime.engine.registry_challenge import Challenge, parse_challenge
 from runtime.engine.registry_login import get_registry_api_host
 from runtime.request_errors import REQUEST_ERRORS, describe_error, parse_retry_after_s
 
-T = TypeVar("T")
 _Write = Callable[[bytes], Awaitable[object]]
 MAX_DOCUMENT_BYTES = 16 * 1024 * 1024
 """The maximum size of a manifest, a token, or all pages of a tag list. Registries accept manifests of 4 MiB."""
@@ -409,7 +408,7 @@ def _resolve_url(base: httpx2.URL, link: str) -> httpx2.URL:
     raise RegistryError("sent an invalid URL: expected http:// or https:// and a host")
 
 
-def _decode(body: bytes, kind: type[T], name: str) -> T:
+def _decode[T](body: bytes, kind: type[T], name: str) -> T:
     try:
         return msgspec.json.decode(body, type=kind)
     except (msgspec.MsgspecError, UnicodeError, RecursionError) as error:
@@ -437,6 +436,6 @@ async def _check_digest(content: bytes, digest: str) -> None:
         raise RegistryError(f"sent other content than {digest}: its digest is {found}")
 
 
-async def _run_in_thread_if_large(size: int, work: Callable[[], T]) -> T:
+async def _run_in_thread_if_large[T](size: int, work: Callable[[], T]) -> T:
     """Run `work`, which processes `size` bytes, in a thread if it would block the event loop for milliseconds."""
     return await anyio.to_thread.run_sync(work) if size > 1024 * 1024 else work()

@@ -2,17 +2,15 @@
 
 import time
 from contextlib import closing
-from typing import TypeVar
 
 import trio
 
 from consensus.cooperative_steps import Steps
 
-T = TypeVar("T")
 _SLICE_S = 0.005
 
 
-async def run_steps_cooperatively(steps: Steps[T]) -> T:
+async def run_steps_cooperatively[T](steps: Steps[T]) -> T:
     """Run `steps` to completion and return its result, yielding to other tasks every 5 ms.
 
     Work that takes less time runs without interruption.

@@ -5,15 +5,13 @@ import os
 import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from typing import TypeVar
 
 from runtime.system_calls import load_libc
 
-T = TypeVar("T")
 _CLONE_NEWNET = 0x40000000
 
 
-def run_in_netns_of(pid: int, work: Callable[[], T]) -> T:
+def run_in_netns_of[T](pid: int, work: Callable[[], T]) -> T:
     """Call `work` in the network namespace of a process, and return its result. Blocks briefly. Raises OSError.
 
     Sockets that `work` opens stay in that namespace. Only root may enter it.
@@ -39,7 +37,7 @@ def run_in_netns_of(pid: int, work: Callable[[], T]) -> T:
     return results[0]
 
 
-def run_in_new_netns(work: Callable[[], T]) -> T:
+def run_in_new_netns[T](work: Callable[[], T]) -> T:
     """Call `work` in a new network namespace, and return its result.
 
     The namespace lasts as long as the sockets that `work` opens.

@@ -2,7 +2,7 @@
 
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
-from typing import Any, TypeAlias, TypeVar
+from typing import Any, TypeAlias
 
 import msgspec
 from msgspec import Struct
@@ -13,8 +13,6 @@ from runtime.peers.framing import FrameError, FrameReader, send_frame
 from runtime.peers.responses import ErrorCodeMapping, Response
 from runtime.peers.rpc import NodeRpc, StreamingService
 
-Q = TypeVar("Q")
-R = TypeVar("R")
 Download: TypeAlias = AbstractAsyncContextManager[AsyncIterator[bytes]]
 
 
@@ -71,7 +69,7 @@ class ReceivedChunks(AsyncIterator[bytes]):
                 raise self._incomplete(f"the archive from node {self._node_id} is incomplete: {error}") from error
 
 
-def declare_download(name: str, request_type: type[Q], errors: ErrorCodeMapping) -> StreamingService[[Q], Download]:
+def declare_download[Q](name: str, request_type: type[Q], errors: ErrorCodeMapping) -> StreamingService[[Q], Download]:
     """Declare a streaming service that downloads an archive from a node.
 
     The serving node first sends an empty `Response` or an error, and then the chunks.
@@ -100,7 +98,7 @@ def declare_download(name: str, request_type: type[Q], errors: ErrorCodeMapping)
     return StreamingService(name, download, respond)
 
 
-def declare_upload(
+def declare_upload[Q, R](
     name: str, request_type: type[Q], response_type: type[R], errors: ErrorCodeMapping, incomplete: type[Exception]
 ) -> StreamingService[[Q, AsyncIterator[bytes]], Awaitable[R]]:
     """Declare a streaming service that uploads an archive to a node, which replies with one `Response`.

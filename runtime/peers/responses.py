@@ -5,7 +5,7 @@ Errors cross the network as codes, and are raised again as exceptions.
 
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from msgspec import Struct
@@ -22,8 +22,6 @@ from runtime.container_access import (
 )
 from runtime.peers.errors import PeerError
 from runtime.peers.framing import FrameError, FrameReader
-
-Q = TypeVar("Q")
 
 
 class Response(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -53,7 +51,7 @@ class ErrorCodeMapping(Struct, frozen=True):
         code = next((code for code, kind in self.by_code.items() if isinstance(error, kind)), "error")
         return Response(error=code, message=str(error))
 
-    def decode_request(self, body: Any, kind: type[Q]) -> Q:
+    def decode_request[Q](self, body: Any, kind: type[Q]) -> Q:
         """Decode a request from another node as `kind`. Raises `base` if it is invalid."""
         try:
             return msgspec.convert(body, kind)

@@ -7,7 +7,7 @@ operation whose input or output is a stream is a `StreamingService`.
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
 from functools import partial
-from typing import Any, Concatenate, Generic, ParamSpec, TypeVar
+from typing import Any, Concatenate
 
 import msgspec
 from msgspec import Struct
@@ -15,14 +15,11 @@ from msgspec import Struct
 from runtime.peers.channel import PeerChannel, PeerStream, StreamHandler
 from runtime.peers.responses import GATEWAY_ERRORS, ErrorCodeMapping, Response
 
-P = ParamSpec("P")
-Q = TypeVar("Q")
-R = TypeVar("R")
 NOTHING: type[None] = type(None)
 """The type of a request or response without content."""
 
 
-class Service(Struct, Generic[Q, R], frozen=True, eq=False):
+class Service[Q, R](Struct, frozen=True, eq=False):
     """The declaration of an RPC that a node serves.
 
     Nodes with other versions call it too, so its name and encoding must never change.
@@ -41,7 +38,7 @@ class Service(Struct, Generic[Q, R], frozen=True, eq=False):
     envelope: str = "value"
 
 
-class StreamingService(Struct, Generic[P, R], frozen=True, eq=False):
+class StreamingService[**P, R](Struct, frozen=True, eq=False):
     """The declaration of an RPC that needs a stream.
 
     Its handler takes the parameters `P`, and returns a context manager or an awaitable.
@@ -71,12 +68,12 @@ class NodeRpc:
         self._get_index = get_index
         self._handlers: dict[str, Callable[..., Any]] = {}
 
-    def serve(self, service: Service[Q, R], handler: Callable[[Q], Awaitable[R]]) -> None:
+    def serve[Q, R](self, service: Service[Q, R], handler: Callable[[Q], Awaitable[R]]) -> None:
         """Register `handler` for calls to `service` from any node, including this one."""
         self._channel.serve(service.name, partial(_handle_service_call, service, handler))
         self._handlers[service.name] = handler
 
-    async def call(self, node_id: str, service: Service[Q, R], request: Q) -> R:
+    async def call[Q, R](self, node_id: str, service: Service[Q, R], request: Q) -> R:
         """Call a service on a node and return its response. Raises the errors of `service.errors`."""
         if node_id == self.node_id:
             response: R = await self._handlers[service.name](request)
@@ -90,12 +87,14 @@ class NodeRpc:
                 body = body.get(service.envelope)
             return msgspec.convert(body, service.response)
 
-    def serve_streaming(self, service: StreamingService[P, R], handler: Callable[P, R]) -> None:
+    def serve_streaming[**P, R](self, service: StreamingService[P, R], handler: Callable[P, R]) -> None:
         """Register `handler` for calls to a streaming service from any node, including this one."""
         self.serve_stream(service.name, partial(service.respond, handler))
         self._handlers[service.name] = handler
 
-    def call_streaming(self, node_id: str, service: StreamingService[P, R], *args: P.args, **kwargs: P.kwargs) -> R:
+    def call_streaming[**P, R](
+        self, node_id: str, service: StreamingService[P, R], *args: P.args, **kwargs: P.kwargs
+    ) -> R:
         """Call a streaming service on a node. A local call runs the handler directly, without encoding or copying."""
         if node_id == self.node_id:
             handler: Callable[P, R] = self._handlers[service.name]
@@ -110,7 +109,7 @@ class NodeRpc:
         return self._channel.open_stream(node_id, service, msgspec.to_builtins(request), index=self._get_index())
 
 
-async def _handle_service_call(
+async def _handle_service_call[Q, R](
     service: Service[Q, R], handler: Callable[[Q], Awaitable[R]], peer: str, body: Any
 ) -> Any:
     if not service.envelope:

@@ -2,10 +2,7 @@
 
 from collections import defaultdict
 from collections.abc import Callable, Set
-from typing import Any, TypeVar, TypeVarTuple
-
-_T = TypeVar("_T")
-_Arguments = TypeVarTuple("_Arguments")
+from typing import Any
 
 
 class Memo:
@@ -18,12 +15,12 @@ class Memo:
     def __init__(self) -> None:
         self._results = defaultdict[object, dict[str, tuple[Any, Any]]](dict)
 
-    def call(self, name: str, function: Callable[[*_Arguments], _T], *arguments: *_Arguments) -> _T:
+    def call[*Arguments, T](self, name: str, function: Callable[[*Arguments], T], *arguments: *Arguments) -> T:
         results = self._results[function]
         known = results.get(name)
         if known is None or known[0] != arguments:
             known = results[name] = arguments, function(*arguments)
-        result: _T = known[1]
+        result: T = known[1]
         return result
 
     def evict_all_except(self, names: Set[str]) -> None:

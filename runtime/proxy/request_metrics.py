@@ -7,7 +7,6 @@ manual of HAProxy 2.6, §9.1.
 import math
 from collections.abc import Mapping
 from operator import itemgetter
-from typing import TypeVar
 
 import trio
 from msgspec import Struct
@@ -22,7 +21,6 @@ STATUS_CLASSES = ("1xx", "2xx", "3xx", "4xx", "5xx")
 _BACKENDS_AND_SERVERS = 2 | 4
 """Bit mask of the object types to request from `show stat`."""
 _BACKEND = "BACKEND"
-_Key = TypeVar("_Key", str, tuple[str, str])
 _COLUMNS = ("pxname", "svname", *(f"hrsp_{name}" for name in STATUS_CLASSES), "rtime", "bin", "bout")
 
 
@@ -201,8 +199,8 @@ def _subtract_probes(requests: RequestCounts, probes: list[int]) -> RequestCount
     return replace(requests, answers=answers, response_s=requests.response_s * sum(answers) / requests.count)
 
 
-def _add_request_counts(
-    found: dict[_Key, RequestCounts], totals: Mapping[_Key, RequestCounts], key: _Key, new: RequestCounts
+def _add_request_counts[Key: (str, tuple[str, str])](
+    found: dict[Key, RequestCounts], totals: Mapping[Key, RequestCounts], key: Key, new: RequestCounts
 ) -> None:
     """Add `new` to `found[key]`, which starts from the value in `totals`."""
     total = found.get(key) or totals.get(key, _NO_REQUESTS)

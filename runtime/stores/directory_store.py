@@ -160,7 +160,7 @@ class DirectoryStore:
         with self._translate_read_errors():
             return await trio.to_thread.run_sync(read)
 
-    async def _read_chunks(self, file: BinaryIO) -> AsyncGenerator[bytes, None]:
+    async def _read_chunks(self, file: BinaryIO) -> AsyncGenerator[bytes]:
         with self._translate_read_errors():
             while piece := await trio.to_thread.run_sync(file.read, _CHUNK_BYTES):
                 yield piece

@@ -14,7 +14,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, S
 from contextlib import aclosing, asynccontextmanager, closing, contextmanager
 from functools import cache
 from http import HTTPStatus
-from typing import IO, Any, TypeVar
+from typing import IO, Any
 
 import httpx2
 import structlog
@@ -29,7 +29,6 @@ from runtime.waiting import open_first_error_nursery
 
 log = structlog.get_logger()
 
-T = TypeVar("T")
 CONNECT_TIMEOUT_S = 10
 READ_TIMEOUT_S = 60
 ATTEMPTS = 4
@@ -425,7 +424,7 @@ class S3Store:
         answer: dict[str, Any] = self._client().get_object(Bucket=self._target.bucket, Key=key, **part)
         return answer
 
-    async def _read_chunks(self, key: str, answer: dict[str, Any]) -> AsyncGenerator[bytes, None]:
+    async def _read_chunks(self, key: str, answer: dict[str, Any]) -> AsyncGenerator[bytes]:
         """Stream an object's body, resuming with a range request if the connection breaks.
 
         Reading a large backup can take hours.
@@ -513,7 +512,7 @@ class S3Store:
             pin_addresses(client, self._resolve)
         return client
 
-    async def _call_with_retries(self, work: Callable[..., T], *arguments: Any) -> T:
+    async def _call_with_retries[T](self, work: Callable[..., T], *arguments: Any) -> T:
         backoff = Backoff()
         while True:
             try:
@@ -521,7 +520,7 @@ class S3Store:
             except StoreError as error:
                 await backoff.sleep_or_raise(error)
 
-    async def _call_once_in_thread(self, work: Callable[..., T], *arguments: Any) -> T:
+    async def _call_once_in_thread[T](self, work: Callable[..., T], *arguments: Any) -> T:
         def run() -> T:
             with self._translate_store_errors():
                 result = self._run_with_addressing_fallback(work, *arguments)
@@ -531,7 +530,7 @@ class S3Store:
         # On cancellation, do not wait for an unresponsive store. The abandoned request does no harm.
         return await trio.to_thread.run_sync(run, abandon_on_cancel=True, limiter=self._connection.threads)
 
-    def _run_with_addressing_fallback(self, work: Callable[..., T], *arguments: Any) -> T:
+    def _run_with_addressing_fallback[T](self, work: Callable[..., T], *arguments: Any) -> T:
         """Run `work`, retrying with virtual-hosted addressing if the store rejects path-style addressing."""
         from botocore.exceptions import ClientError
 

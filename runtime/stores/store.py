@@ -74,7 +74,7 @@ class BackupStore(Protocol):
 async def write_bytes(store: BackupStore, name: str, data: bytes) -> int:
     """Store an object from memory, and return its stored size. Raises StoreError."""
 
-    async def split() -> AsyncGenerator[bytes, None]:
+    async def split() -> AsyncGenerator[bytes]:
         for start in range(0, len(data), _CHUNK_BYTES):
             yield data[start : start + _CHUNK_BYTES]
 

@@ -8,9 +8,7 @@ error is raised instead.
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import Protocol, TypeVar
-
-T = TypeVar("T")
+from typing import Protocol
 
 
 class FailureSink(Protocol):
@@ -52,7 +50,7 @@ def catch_and_report(unit: str) -> Iterator[None]:
         report_error(unit, error)
 
 
-def collect_skipping_failures(kind: str, names: Iterable[str], make: Callable[[str], Iterable[T]]) -> list[T]:
+def collect_skipping_failures[T](kind: str, names: Iterable[str], make: Callable[[str], Iterable[T]]) -> list[T]:
     """Return all items that `make` yields for `names`. If it raises for a name, report that and skip its items.
 
     `kind` says what the names are, such as ``app``.
@@ -66,7 +64,7 @@ def collect_skipping_failures(kind: str, names: Iterable[str], make: Callable[[s
     return items
 
 
-def leave_out_failing(kind: str, names: Iterable[str], work: Callable[[Sequence[str]], T]) -> T:
+def leave_out_failing[T](kind: str, names: Iterable[str], work: Callable[[Sequence[str]], T]) -> T:
     """Return `work(names)`. If that raises, report and omit the names that cause the error, and try again.
 
     This is for work that must process its units together, such as placement. `work` must have no side effects, because

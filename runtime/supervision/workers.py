@@ -1,13 +1,11 @@
 """Runs one supervised background task for each key of a changing set."""
 
 from collections.abc import Awaitable, Callable, Hashable, Mapping
-from typing import TypeVar
 
 import trio
 
 from runtime.supervision.restarts import run_with_restarts
 
-Key = TypeVar("Key", bound=Hashable)
 Work = Callable[[], Awaitable[None]]
 
 
@@ -22,7 +20,7 @@ class KeyedTaskSet:
         self._nursery = nursery
         self._scopes: dict[Hashable, trio.CancelScope] = {}
 
-    def update(self, wanted: Mapping[Key, tuple[str, Work]]) -> None:
+    def update[Key: Hashable](self, wanted: Mapping[Key, tuple[str, Work]]) -> None:
         """Start tasks for new keys in `wanted`, and cancel the tasks of keys that are gone.
 
         Each value is the unit name for error reports and the function to run.

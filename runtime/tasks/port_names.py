@@ -4,15 +4,12 @@ For example, ``port: metrics`` refers to the port with that name in the spec's `
 """
 
 from collections.abc import Mapping
-from typing import TypeVar
 
 from msgspec.structs import replace
 
 from consensus.model.app_spec import AppSpec
 from consensus.model.container_settings import CHECKS, ContainerSettings
 from consensus.model.health_check import GrpcProbe, HealthCheck, HttpProbe, LifecycleAction, TcpProbe
-
-C = TypeVar("C", bound=ContainerSettings)
 
 
 def resolve_port_names(spec: AppSpec) -> AppSpec:
@@ -26,7 +23,7 @@ def resolve_port_names(spec: AppSpec) -> AppSpec:
     return replace(spec, sidecars=[_resolve_in_container(sidecar, names) for sidecar in spec.sidecars])
 
 
-def _resolve_in_container(settings: C, names: Mapping[str, int]) -> C:
+def _resolve_in_container[C: ContainerSettings](settings: C, names: Mapping[str, int]) -> C:
     changes = {}
     for field in CHECKS:
         check: HealthCheck | LifecycleAction | None = getattr(settings, field, None)

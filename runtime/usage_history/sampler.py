@@ -5,7 +5,6 @@ import time
 import zlib
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 import structlog
@@ -31,7 +30,6 @@ from runtime.usage_history.usage import UsageQuery, UsageSeries
 
 log = structlog.get_logger()
 
-_Key = TypeVar("_Key", str, tuple[str, str])
 
 SAVE_SLOTS = 20
 """The file is saved every 5 minutes, and when the daemon stops."""
@@ -234,7 +232,9 @@ def _compute_request_rates(state: State, before: RequestTotals, now: RequestTota
     if passed_s <= 0:
         return RequestSamples()
 
-    def samples(old: Mapping[_Key, RequestCounts], new: Mapping[_Key, RequestCounts]) -> Iterator[tuple[_Key, Sample]]:
+    def samples[Key: (str, tuple[str, str])](
+        old: Mapping[Key, RequestCounts], new: Mapping[Key, RequestCounts]
+    ) -> Iterator[tuple[Key, Sample]]:
         for key, total in new.items():
             known = old.get(key, RequestCounts())
             if total != known:

@@ -3,7 +3,6 @@
 import math
 from array import array
 from collections.abc import Callable, Collection, Iterable, Mapping
-from typing import TypeVar
 
 import msgspec
 from msgspec import Struct
@@ -193,17 +192,18 @@ class UsageStore:
         }
 
 
-_Key = TypeVar("_Key", str, ContainerOwner, tuple[str, ContainerOwner])
-
-
-def _append_sample(all_series: dict[_Key, Series], key: _Key, slot: int, sample: Sample) -> None:
+def _append_sample[Key: (str, ContainerOwner, tuple[str, ContainerOwner])](
+    all_series: dict[Key, Series], key: Key, slot: int, sample: Sample
+) -> None:
     series = all_series.get(key)
     if series is None or slot - series.end > KEPT_SLOTS:
         series = all_series[key] = Series(slot, count=len(sample))
     series.put(slot, sample)
 
 
-def _list_keys_to_evict(all_series: dict[_Key, Series], keys: list[_Key]) -> list[_Key]:
+def _list_keys_to_evict[Key: (str, ContainerOwner, tuple[str, ContainerOwner])](
+    all_series: dict[Key, Series], keys: list[Key]
+) -> list[Key]:
     """Return the keys to evict: all but the `MAX_DELETED_CONTAINERS` whose series end latest."""
     return sorted(keys, key=lambda key: all_series[key].end)[:-MAX_DELETED_CONTAINERS]
 
@@ -217,7 +217,9 @@ def _compute_first_kept_slot(slot: int, known: Collection[Series], most_samples:
     return slot + 1 - min(KEPT_SLOTS, length * most_samples // samples)
 
 
-def _drop_samples_before_slot(all_series: dict[_Key, Series], slot: int) -> None:
+def _drop_samples_before_slot[Key: (str, ContainerOwner, tuple[str, ContainerOwner])](
+    all_series: dict[Key, Series], slot: int
+) -> None:
     for key, series in list(all_series.items()):
         series.drop_before(slot)
         if series.end <= slot:

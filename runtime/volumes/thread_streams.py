@@ -54,7 +54,7 @@ class BlockingChunkReader:
         return b"".join(gathered)
 
 
-async def iterate_in_thread(pieces: Iterator[bytes]) -> AsyncGenerator[bytes, None]:
+async def iterate_in_thread(pieces: Iterator[bytes]) -> AsyncGenerator[bytes]:
     """Iterate over a blocking iterator in a worker thread, skipping empty chunks."""
     filled = filter(None, pieces)
     while piece := await trio.to_thread.run_sync(next, filled, b""):

@@ -18,14 +18,12 @@ import tempfile
 import time
 from collections.abc import Callable
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from scripts.drill.database import ApiFailed, Database
 from scripts.drill.postgres import Refused
 from scripts.drill.tally import count
 from scripts.drill.writers import Writers
-
-T = TypeVar("T")
 
 _LEAST_NODES = 3
 _ROWS_AROUND = 200
@@ -170,7 +168,7 @@ class Drill:
             raise NotYet(f"it is {status}")
         self._read_protected()
 
-    def _wait(self, what: str, attempt: Callable[[], T]) -> T:
+    def _wait[T](self, what: str, attempt: Callable[[], T]) -> T:
         deadline_s = time.monotonic() + self._options.timeout
         while True:
             try:

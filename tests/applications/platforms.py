@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 from unittest.mock import patch
 
 import yaml
@@ -29,13 +29,11 @@ from tests.support.docker_registry import DockerRegistry
 from tests.support.token_server import write_certificate
 from tests.support.waiting import wait_until
 
-A = TypeVar("A", bound=Application)
-P = TypeVar("P", bound="Platform")
 _HERE = Path(__file__).parent
 
 
 @contextmanager
-def open_platform(kind: type[P], folder: Path, hosts: int = 1) -> Iterator[P]:
+def open_platform[P: "Platform"](kind: type[P], folder: Path, hosts: int = 1) -> Iterator[P]:
     """Start a platform on new hosts, which trust a new registry. Prints the containers' logs after a failure."""
     (folder / "registry").mkdir(parents=True)
     with ExitStack() as resources:
@@ -60,7 +58,7 @@ class Platform(ABC):
         self.lab, self.registry, self.folder, self._resources = lab, registry, folder, resources
         self._ca = folder / "ca.pem"
 
-    def install(self, kind: type[A]) -> A:
+    def install[A: Application](self, kind: type[A]) -> A:
         """Push release 1, deploy it as a stack of its own name, and wait until its domain serves it."""
         for image in kind.images:
             images.push(self.registry, image, 1 if image == kind.images[0] else None)
@@ -76,7 +74,7 @@ class Platform(ABC):
             file.write_text(file.read_text().replace("REGISTRY/", f"{self.registry.host}/library/"))
         return self.visit(kind, kind.name, self._deploy(kind))
 
-    def visit(self, kind: type[A], stack: str, login: dict[str, str]) -> A:
+    def visit[A: Application](self, kind: type[A], stack: str, login: dict[str, str]) -> A:
         """Return the application at STACK.example.com, once it is served."""
         visitor = self._resources.enter_context(Visitor(f"{stack}.example.com", self.lab.host(1).address, self._ca))
         (home := self.folder / f"{stack}-user").mkdir()

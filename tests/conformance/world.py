@@ -196,6 +196,6 @@ class World:
         return logs.count("\n") == LINES
 
 
-def lines_of(answer: httpx2.Response) -> Generator[str, None, None]:
+def lines_of(answer: httpx2.Response) -> Generator[str]:
     """The lines of a stream. Close this generator (`contextlib.closing`) before the response."""
     yield from answer.iter_lines()

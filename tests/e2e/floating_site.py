@@ -16,7 +16,6 @@ from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
-from typing import TypeVar
 
 from tests.e2e.copied_databases import Site, enter_netns, remove_pools
 from tests.e2e.lab_cluster import LabCluster
@@ -26,7 +25,6 @@ from tests.lab.lab import Lab
 from tests.support.leaders import wait_all_voting
 from tests.support.waiting import wait_until
 
-T = TypeVar("T")
 DOMAIN = "shop.example.com"
 WAIT_S = 90.0
 _TIMEOUT_S = 10.0
@@ -100,7 +98,7 @@ class FloatingSite(Site):
         assert done.returncode == 0, done.stdout + done.stderr
 
     @contextmanager
-    def plug_neighbour(self) -> Iterator[Callable[[Callable[[], T]], T]]:
+    def plug_neighbour[T](self) -> Iterator[Callable[[Callable[[], T]], T]]:
         """Connect a machine without a daemon, and yield a function that calls another in its network."""
         number = len(self.cluster.nodes) + 1
         self.cluster.lab.switch.plug(number)

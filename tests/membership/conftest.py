@@ -3,7 +3,6 @@
 import random
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
-from typing import TypeVar
 
 import msgspec
 import pytest
@@ -19,8 +18,6 @@ from membership.memory import MemoryExchanges, MemoryNetwork
 from membership.messages import Alive, Message, Packet
 from membership.swim import Swim
 from membership.timers import GossipTick
-
-E = TypeVar("E")
 
 
 class Lone:
@@ -50,11 +47,11 @@ def alive(name: str, incarnation: int = 1, *, host: str = "", meta: bytes = b"")
     return Alive(name, host or f"10.0.1.{sum(name.encode()) % 250}", 7946, incarnation, meta)
 
 
-def only(kind: type[E], effects: list[Effect]) -> list[E]:
+def only[E](kind: type[E], effects: list[Effect]) -> list[E]:
     return [effect for effect in effects if isinstance(effect, kind)]
 
 
-def said(effects: list[Effect], kind: type[E]) -> list[tuple[Address, E]]:
+def said[E](effects: list[Effect], kind: type[E]) -> list[tuple[Address, E]]:
     """The sent messages of this kind, each with its receiver."""
     return [
         (send.target, message)

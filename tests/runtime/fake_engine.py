@@ -350,7 +350,7 @@ class FakeEngine:
         finally:
             self.logs_open -= 1
 
-    async def _lines(self, tail: int | None, follow: bool) -> AsyncGenerator[LogLines, None]:
+    async def _lines(self, tail: int | None, follow: bool) -> AsyncGenerator[LogLines]:
         position = 0 if tail is None else max(0, len(self.log_lines) - tail)
         while True:
             while lines := self.log_lines[position : position + LINES_AT_ONCE]:

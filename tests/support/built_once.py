@@ -7,9 +7,6 @@ import tempfile
 from collections.abc import Callable
 from functools import wraps
 from pathlib import Path
-from typing import ParamSpec
-
-P = ParamSpec("P")
 
 FOLDER_VARIABLE = "HIVEMIND_TEST_BUILDS"
 
@@ -21,7 +18,7 @@ def share_builds() -> Callable[[], None]:
     return folder.cleanup
 
 
-def built_once(build: Callable[P, bytes]) -> Callable[P, bytes]:
+def built_once[**P](build: Callable[P, bytes]) -> Callable[P, bytes]:
     """Reuse the result of `build` for arguments with the same `repr`. Outside a test run, each call builds."""
 
     @wraps(build)

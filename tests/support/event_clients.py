@@ -71,7 +71,7 @@ async def _sse_events(lines: AsyncIterator[str]) -> AsyncIterator[Event]:
             fields = {}
 
 
-async def _lines(stream: trio.SocketStream) -> AsyncGenerator[str, None]:
+async def _lines(stream: trio.SocketStream) -> AsyncGenerator[str]:
     waiting = b""
     while data := await stream.receive_some(65536):
         *lines, waiting = (waiting + data).replace(b"\r\n", b"\n").split(b"\n")

@@ -34,7 +34,7 @@ class StrayCancellation:
     """A plugin for pytest. It wraps each async test before pytest-trio does."""
 
     @pytest.hookimpl(wrapper=True, tryfirst=True)
-    def pytest_runtest_call(self, item: pytest.Item) -> Generator[None, None, None]:
+    def pytest_runtest_call(self, item: pytest.Item) -> Generator[None]:
         test = getattr(item, "obj", None)
         holder, name = (test.hypothesis, "inner_test") if hasattr(test, "hypothesis") else (item, "obj")  # type: ignore[union-attr]
         if inspect.iscoroutinefunction(inner := getattr(holder, name, None)):

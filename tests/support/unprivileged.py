@@ -5,15 +5,13 @@ import os
 import struct
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from typing import TypeVar
 
-T = TypeVar("T")
 _CAPABILITY_VERSION_3 = 0x20080522
 UNPRIVILEGED = ["setpriv", "--bounding-set=-all", "--inh-caps=-all"] if os.geteuid() == 0 else []
 """The prefix of a command that runs without capabilities."""
 
 
-def call_unprivileged(function: Callable[[], T]) -> T:
+def call_unprivileged[T](function: Callable[[], T]) -> T:
     """Call `function` in a new thread without capabilities, which Linux keeps per thread."""
 
     def call() -> T:

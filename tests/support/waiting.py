@@ -2,11 +2,8 @@
 
 import time
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 import trio
-
-T = TypeVar("T")
 
 MAX_POLL_S = 0.05
 """Parallel runs raise this, because 20 requests per second take a tenth of a core. Benchmarks need the precision."""
@@ -19,7 +16,7 @@ class WaitTimeout(AssertionError):
     """The deadline has passed. The message contains the last value or error."""
 
 
-def wait_until(
+def wait_until[T](
     predicate: Callable[[], T],
     timeout_s: float,
     what: str | Callable[[], str] = "the condition",
@@ -57,7 +54,7 @@ def wait_until(
         time.sleep(max(pause_s, PAUSE_SHARE * waited_s))
 
 
-async def wait_until_async(
+async def wait_until_async[T](
     predicate: Callable[[], Awaitable[T]],
     timeout_s: float,
     what: str = "the condition",

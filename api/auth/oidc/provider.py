@@ -3,7 +3,7 @@
 import base64
 from collections.abc import AsyncIterator
 from contextlib import aclosing, asynccontextmanager
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import quote_plus
 
 import httpx2
@@ -21,7 +21,6 @@ from consensus.model.secret import SecretUnavailable
 from consensus.queries.apps.secret_and_config_usage import find_secret_key_by_reference
 from runtime.request_errors import REQUEST_ERRORS, describe_error
 
-T = TypeVar("T")
 TIMEOUT_S = 20.0
 """Total timeout for all requests in one step of a login."""
 METADATA_CACHE_TTL_S = 60.0
@@ -159,7 +158,7 @@ def _make_client_credentials(
     return {}, {"Authorization": f"Basic {login}"}
 
 
-async def _fetch_json(
+async def _fetch_json[T](
     http: httpx2.AsyncClient,
     url: str,
     kind: type[T],

@@ -4,7 +4,6 @@ The same rules apply when a stack is cloned, and when production's files are lat
 """
 
 from collections.abc import Iterator
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -19,8 +18,6 @@ from consensus.model.workload import WorkloadSpec
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 
-C = TypeVar("C", bound=ContainerSettings)
-W = TypeVar("W", bound=WorkloadSpec)
 _TIME_ZONE_FILES = ("/etc/localtime", "/etc/timezone")
 
 
@@ -82,7 +79,7 @@ def list_host_access_fields(spec: WorkloadSpec) -> list[str]:
     ]
 
 
-def describe_isolation_changes(given: W, isolated: W) -> Iterator[DeployNote]:
+def describe_isolation_changes[W: WorkloadSpec](given: W, isolated: W) -> Iterator[DeployNote]:
     if fields := list_host_access_fields(given):
         yield DeployNote(given.name, f"a clone has no access to nodes, so it runs without {', '.join(fields)}")
     if isinstance(given, JobSpec) and given.schedule is not None and not given.suspended:
@@ -101,13 +98,13 @@ def describe_volume_isolation(volume: Volume) -> Iterator[DeployNote]:
         yield DeployNote(f"volume {volume.name}", f"the clone has an empty local volume instead of type {volume.type}")
 
 
-def _strip_host_access(spec: W) -> W:
+def _strip_host_access[W: WorkloadSpec](spec: W) -> W:
     mode = None if spec.network_mode == "host" else spec.network_mode
     spec = replace(spec, network_mode=mode, pid=None, ipc=None, priority_class="low-priority")
     return _strip_container_privileges(spec).map_side_containers(_strip_container_privileges)
 
 
-def _strip_container_privileges(container: C) -> C:
+def _strip_container_privileges[C: ContainerSettings](container: C) -> C:
     return replace(
         container,
         binds=[],

@@ -1,7 +1,5 @@
 """Downgrades the mounts of stacks and manifests for a cluster whose older nodes lack the newer mount options."""
 
-from typing import TypeVar
-
 from msgspec.structs import replace
 
 from api.deploy_engine.model.desired_state import DeployNote, DesiredObjects
@@ -9,7 +7,6 @@ from consensus.log.feature_levels import PROJECT_MOUNTS
 from consensus.model.side_container import SideContainer
 from consensus.model.workload import WorkloadSpec
 
-C = TypeVar("C", bound=WorkloadSpec | SideContainer)
 _DIFFERENCE = (
     f"until all nodes have feature level {PROJECT_MOUNTS}, its mounted files are read-only, and its mounted directories"
     " also show the files of the image"
@@ -36,7 +33,7 @@ def downgrade_mounts(wanted: DesiredObjects) -> DesiredObjects:
     return replace(wanted, apps=apps, jobs=jobs, notes=(*wanted.notes, *notes))
 
 
-def _downgrade_container_mounts(container: C) -> C:
+def _downgrade_container_mounts[C: WorkloadSpec | SideContainer](container: C) -> C:
     return replace(
         container,
         data_directories=[],

@@ -6,7 +6,6 @@ The leader does the rest: see `hivemind.orchestrator.stacks.stack_deploys`.
 import hashlib
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
-from typing import TypeVar
 
 import msgspec
 import trio
@@ -67,7 +66,6 @@ from consensus.queries.operations.operation_conflicts import list_conflicting_cl
 from consensus.store import secondary_indexes
 from consensus.store.state import State
 
-T = TypeVar("T")
 _OBJECT_TABLES = ("apps", "jobs", "volumes", "secrets", "config_files", "network_policies")
 MAX_PLAN_ATTEMPTS = 5
 
@@ -118,7 +116,7 @@ class SubmitOptions(Struct, frozen=True, kw_only=True):
 UNRECORDED, CHART = SubmitOptions(is_recorded=False), SubmitOptions(is_chart=True)
 
 
-async def retry_on_stack_change(call: Call, stack: str, attempt: Callable[[], Awaitable[T]]) -> T:
+async def retry_on_stack_change[T](call: Call, stack: str, attempt: Callable[[], Awaitable[T]]) -> T:
     """Return the result of `attempt`, retrying if it is rejected after a concurrent change to the stack."""
     for _ in range(MAX_PLAN_ATTEMPTS):
         seen, warnings = _make_stack_change_marker(call.state, stack), list(call.image_warnings)

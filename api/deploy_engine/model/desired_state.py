@@ -1,7 +1,7 @@
 """The desired state of a deploy: the apps, jobs, volumes and other objects that a stack or manifests describe."""
 
 from collections.abc import Collection, Mapping, Sequence
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 import msgspec
 from msgspec import Struct, field
@@ -31,8 +31,6 @@ OWNER_LABELS = (STACK_LABEL, OWNER, HOOK, PROJECT_LABEL)
 MountPaths = Mapping[str, frozenset[str] | None]
 """The container paths of each service's writable mounts, or None if the client has not sent them."""
 Texts = dict[str, str | None]
-T = TypeVar("T")
-W = TypeVar("W", bound=WorkloadSpec | NetworkPolicy)
 
 
 class DeployNote(Struct, frozen=True):
@@ -165,7 +163,7 @@ class DesiredObjects(Struct, frozen=True, kw_only=True):
     def add_labels(self, labels: Mapping[str, str]) -> DesiredObjects:
         """Return a copy with `labels` on all apps, jobs and network policies."""
 
-        def changed(rows: Mapping[str, W]) -> dict[str, W]:
+        def changed[W: WorkloadSpec | NetworkPolicy](rows: Mapping[str, W]) -> dict[str, W]:
             return {name: replace(row, labels={**row.labels, **labels}) for name, row in rows.items()}
 
         return replace(self, apps=changed(self.apps), jobs=changed(self.jobs), policies=changed(self.policies))
@@ -203,7 +201,7 @@ class DesiredObjects(Struct, frozen=True, kw_only=True):
         return [note for note in self.notes if note.refused]
 
 
-def convert_or_note(value: Any, kind: type[T], place: str, notes: list[DeployNote]) -> T | None:
+def convert_or_note[T](value: Any, kind: type[T], place: str, notes: list[DeployNote]) -> T | None:
     """Convert `value` to the type `kind`. On failure, add an error to `notes` and return None."""
     try:
         return msgspec.convert(value, kind, strict=False)

@@ -10,7 +10,7 @@ import base64
 import hashlib
 import re
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from msgspec import Struct
@@ -38,7 +38,6 @@ _OWN_LABELS = "hivemind."
 _MATCH = "_AS_TEXT"
 _DATA_DIRECTORY = "PGDATA"
 """Nodes read this variable from the spec to find the files of a database."""
-C = TypeVar("C", bound=ContainerSettings)
 Variables = Sequence[tuple[str, str]]
 
 
@@ -108,7 +107,7 @@ def convert_configs_to_secrets(wanted: DesiredObjects, values: Collection[str]) 
 
     moved = {name: derive_secret_name("config", name) for name, each in wanted.configs.items() if is_secret(each)}
 
-    def convert(container: C) -> C:
+    def convert[C: ContainerSettings](container: C) -> C:
         mounts = [_to_secret_mount(mount, moved[mount.name]) for mount in container.configs if mount.name in moved]
         left = [mount for mount in container.configs if mount.name not in moved]
         return replace(container, secrets=[*container.secrets, *mounts], configs=left) if mounts else container
@@ -131,7 +130,7 @@ def mount_referenced_secrets(
         return wanted
     used: set[str] = set()
 
-    def convert(container: C) -> C:
+    def convert[C: ContainerSettings](container: C) -> C:
         referred = [name for name in list_container_secret_references(container) if name in values or name in existing]
         # The container gets each value in place of its name.
         spend(size=sum(len(values.get(name, "")) for name in referred))
@@ -203,7 +202,7 @@ def map_containers(wanted: DesiredObjects, convert: Callable[[Any], Any]) -> Des
 def _join_visible_texts(wanted: DesiredObjects) -> str:
     """Return the concatenated text of all fields that cannot hold references, and so stay visible."""
 
-    def clear(container: C) -> C:
+    def clear[C: ContainerSettings](container: C) -> C:
         cleared: C = map_expandable_strings(container, lambda _: "")
         if isinstance(cleared, AppSpec):
             # A token in a header is a real secret. It stays hidden elsewhere, and `warn_of_exposed_secrets` warns about

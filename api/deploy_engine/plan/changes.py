@@ -1,7 +1,7 @@
 """Diffs a stack's desired state against the cluster, and plans the API operations that apply it. Does no I/O."""
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 import msgspec
 from msgspec import Struct
@@ -43,7 +43,6 @@ from consensus.store.state import State
 from consensus.store.tables import list_rows_by_label
 
 _POLICY, _POLICIES = "network-policy", "/security/network-policies"
-W = TypeVar("W", bound=WorkloadSpec)
 Verb = Literal["create", "update", "start", "stop", "restart", "run", "delete", "none"]
 
 
@@ -191,7 +190,7 @@ def _plan_endpoint_release(state: State, app: App, moving: RoutesAndPorts) -> Op
     return _make_operation("PUT", f"/apps/{strip_namespace(app.name)}", app.spec.namespace, _make_spec_body(spec))
 
 
-def convert_pinned_versions_for_request(state: State, spec: W) -> W:
+def convert_pinned_versions_for_request[W: WorkloadSpec](state: State, spec: W) -> W:
     """Convert a stored spec's pinned secret and config versions into the form used in a request.
 
     A mount keeps an explicit version number only if that version still exists and is not the newest. The mount of an
@@ -212,7 +211,7 @@ def convert_pinned_versions_for_request(state: State, spec: W) -> W:
     return secret_and_config_usage.transform_secret_and_config_mounts(spec, name)
 
 
-def to_request_spec(state: State, stored: W) -> W:
+def to_request_spec[W: WorkloadSpec](state: State, stored: W) -> W:
     """Return the request spec that leaves a running app or job unchanged.
 
     A mount that is about to get a new version gets no version number, because it would otherwise keep the old version

@@ -13,7 +13,7 @@ from api.deploy_engine.plan.stages import Stage
 from api.dispatch.call import Call
 from api.specs import image_digest_pinning
 from api.specs.identical_images import keep_digests_if_identical
-from api.specs.image_digest_pinning import W, list_tags_to_refresh, list_unresolved_images
+from api.specs.image_digest_pinning import list_tags_to_refresh, list_unresolved_images
 from api.specs.parallel_image_lookup import run_concurrently_for_each
 from api.specs.retained_digests import RunningImageDigests, changes_only_routes, is_from_catalog
 from consensus.apply.stack_change_blockers import find_target_spec
@@ -60,7 +60,7 @@ async def plan_with_digests(
     def keeps(spec: WorkloadSpec) -> bool:
         return stage == "last" or requested.pins or (not pulls and is_from_catalog(state, spec))
 
-    def pin_known(spec: W) -> W:
+    def pin_known[W: WorkloadSpec](spec: W) -> W:
         held = image_digest_pinning.resolve_from_cluster_registry(state, [spec], namespace).resolved
         spec = running.pin_to_resolved(spec, _select_built_images(state, namespace, held), retries=True)
         return running.pin_to_resolved(running.pin_to_running(spec) if keeps(spec) else spec, held, retries=pulls)
@@ -87,7 +87,7 @@ async def plan_with_digests(
     moved = running.list_tags_with_new_digest(pins.resolved) if owner is not None and owner.label == STACK_LABEL else []
     for_all, for_changed = fresh.resolved | {tag: pins.resolved[tag] for tag in moved}, fresh.resolved | pins.resolved
 
-    def pin_found(spec: W) -> W:
+    def pin_found[W: WorkloadSpec](spec: W) -> W:
         spec = running.pin_to_resolved(spec, for_changed if spec.name in changed else for_all, retries=pulls)
         # An update without a digest would resolve the tag again.
         return running.pin_to_running(spec) if spec.name in rerouted else spec

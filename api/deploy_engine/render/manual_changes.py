@@ -1,7 +1,7 @@
 """Reapplies a service's manual changes to its newly rendered spec, like Helm's three-way merge."""
 
 from collections.abc import Collection
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -21,10 +21,8 @@ from consensus.queries.apps.secret_and_config_usage import (
     transform_secret_and_config_mounts,
 )
 
-W = TypeVar("W", bound=WorkloadSpec)
 
-
-def keep_manual_changes(rendered: W, applied: W, live: W, named: Collection[Path] = ()) -> W:
+def keep_manual_changes[W: WorkloadSpec](rendered: W, applied: W, live: W, named: Collection[Path] = ()) -> W:
     """Return `rendered` plus the manual changes: the diff from `applied`, the previous render, to `live`.
 
     Manual changes to the `named` fields are dropped, because the user has just set those fields. The result uses the
@@ -58,7 +56,7 @@ def keep_manual_changes(rendered: W, applied: W, live: W, named: Collection[Path
     return ResolvedDigests(digests, []).pin_spec(ordered)
 
 
-def keep_secret_and_config_versions(spec: W, live: W, renewed: Collection[tuple[str, str]] = ()) -> W:
+def keep_secret_and_config_versions[W: WorkloadSpec](spec: W, live: W, renewed: Collection[tuple[str, str]] = ()) -> W:
     """Return `spec` with the secret and config versions that `live` uses, except for the `renewed` ones."""
     running = {(table, mount.name): mount for table in FIELDS for mount in list_secret_or_config_mounts(live, table)}
 

@@ -7,7 +7,6 @@ its own paths and its flags.
 """
 
 from collections.abc import Mapping
-from typing import TypeVar
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -18,9 +17,6 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.image_pin import digests_by_image
 from consensus.model.job import JobSpec
 from consensus.model.spec_merge import Path, merge_three_way
-
-T = TypeVar("T")
-W = TypeVar("W", AppSpec, JobSpec)
 
 
 class ParsedStackFiles(Struct, frozen=True, kw_only=True):
@@ -53,10 +49,12 @@ def reinterpolate_objects(base: DesiredObjects, readings: ParsedStackFiles) -> t
             conflicts.add(path[0])
         return not is_conflict
 
-    def merge(own: Mapping[str, T], before: Mapping[str, T], after: Mapping[str, T]) -> dict[str, T]:
+    def merge[T](own: Mapping[str, T], before: Mapping[str, T], after: Mapping[str, T]) -> dict[str, T]:
         return merge_three_way(dict(own), dict(before), dict(after), accepts)
 
-    def merge_specs(own: Mapping[str, W], before: Mapping[str, W], after: Mapping[str, W]) -> dict[str, W]:
+    def merge_specs[W: (AppSpec, JobSpec)](
+        own: Mapping[str, W], before: Mapping[str, W], after: Mapping[str, W]
+    ) -> dict[str, W]:
         # A service whose image is an unset variable is missing from that parse.
         specs = {**own, **{name: after[name] for name in sorted(readings.services & after.keys() - {*own, *before})}}
         for name in own.keys() & before.keys() & after.keys():

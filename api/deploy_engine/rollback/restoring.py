@@ -3,7 +3,7 @@
 import itertools
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -45,8 +45,6 @@ from consensus.queries.stacks.migrated_data import has_version_succeeded
 from consensus.queries.stacks.pauses import is_service_stopped
 from consensus.queries.stacks.removed_volumes import get_removed_slots, select_free_volumes
 from consensus.store.state import State
-
-T = TypeVar("T")
 
 
 def plan_object_restore(
@@ -306,7 +304,7 @@ def _list_auto_updating_mounts(specs: Iterable[AppSpec]) -> Iterator[tuple[str, 
 def omit_objects(objects: ReplacedObjects, names: Collection[str]) -> ReplacedObjects:
     """Return `objects` without the apps and jobs that have these names."""
 
-    def omit(rows: Mapping[str, T]) -> dict[str, T]:
+    def omit[T](rows: Mapping[str, T]) -> dict[str, T]:
         return {name: row for name, row in rows.items() if name not in names}
 
     completed = [name for name in objects.completed if name not in names]

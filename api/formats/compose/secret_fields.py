@@ -5,7 +5,7 @@ some fields, such as the environment and the command.
 """
 
 from collections.abc import Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -28,7 +28,6 @@ from consensus.queries.apps.unresolved_secret_references import UnresolvedSecret
 
 _UNSELECTED = "x-hivemind-unselected"
 _SERVICES = ("services", _UNSELECTED)
-W = TypeVar("W", AppSpec, JobSpec)
 
 
 class SecretSubstitutionResult(Struct, frozen=True, kw_only=True):
@@ -53,7 +52,7 @@ class SecretSubstitutionResult(Struct, frozen=True, kw_only=True):
     def mask_secret_values(self, wanted: DesiredObjects) -> DesiredObjects:
         """Return `wanted` with the secret values in its labels and notes replaced by references again."""
 
-        def restore(specs: Mapping[str, W]) -> dict[str, W]:
+        def restore[W: (AppSpec, JobSpec)](specs: Mapping[str, W]) -> dict[str, W]:
             return {
                 name: replace(
                     spec, labels={key: self.labels.get((key, text), text) for key, text in spec.labels.items()}

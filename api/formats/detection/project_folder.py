@@ -8,7 +8,6 @@ import os
 from collections.abc import Callable, Iterator
 from itertools import islice
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 
@@ -18,7 +17,6 @@ from consensus.encoding.expansion_limits import MAX_DEPTH, MAX_VALUES
 from consensus.model.path_patterns import PatternError
 from runtime.builds.dockerignore import IGNORE_FILE, IgnoreRules
 
-T = TypeVar("T")
 _MAX_FILE_BYTES = 32 * 1024**2
 _MAX_FOLDERS = 2000
 _MAX_SOURCE_CHARS = 200_000
@@ -109,13 +107,13 @@ class BoundedProjectFolder:
         except PatternError as error:
             raise DetectionError(f"{IGNORE_FILE}: {error}") from None
 
-    def read_json(self, name: str, kind: type[T]) -> T:
+    def read_json[T](self, name: str, kind: type[T]) -> T:
         return self._parse(name, lambda text: msgspec.json.decode(text or "{}", type=kind))
 
-    def read_toml(self, name: str, kind: type[T]) -> T:
+    def read_toml[T](self, name: str, kind: type[T]) -> T:
         return self._parse(name, lambda text: msgspec.convert(bounded_toml.load(text), kind))
 
-    def _parse(self, name: str, parse: Callable[[str], T]) -> T:
+    def _parse[T](self, name: str, parse: Callable[[str], T]) -> T:
         text = self.read_text(name)
         # Each value follows a comma, starts a line, or is the first one in its list or table.
         if max(map(text.count, ",\n[{")) > MAX_VALUES:

@@ -1,7 +1,7 @@
 """Fetches and renders the Helm chart that an API request names."""
 
 from collections.abc import Awaitable
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -13,8 +13,6 @@ from api.formats.helm.repositories import find_repository_secret, load_repositor
 from api.http.errors import InvalidRequest
 from api.specs.stored_input_guard import limit_to_author_permissions
 from consensus.model.address_validation import url_problems, without_credentials
-
-T = TypeVar("T")
 
 
 class ChartSource(Struct, frozen=True, kw_only=True):
@@ -47,7 +45,7 @@ class ChartSource(Struct, frozen=True, kw_only=True):
         return f"{type(self).__name__}({without_credentials(self.chart)!r})"
 
 
-async def translate_chart_errors(work: Awaitable[T], field: str = "chart") -> T:
+async def translate_chart_errors[T](work: Awaitable[T], field: str = "chart") -> T:
     """Await `work`, converting a ChartError into an InvalidRequest that names `field`."""
     try:
         return await work

@@ -7,7 +7,7 @@ https://helm.sh/docs/howto/charts_tips_and_tricks/#tell-helm-not-to-uninstall-a-
 
 import base64
 from collections.abc import Callable, Collection, Iterable, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -26,7 +26,6 @@ from consensus.store.name_resolution import find_or_make_row_key
 from consensus.store.state import State
 from consensus.store.tables import list_rows_by_label
 
-T = TypeVar("T")
 _POLICY = "helm.sh/resource-policy"
 _KEPT_LABEL = "hivemind.kept"
 """Label of the secrets that a release left behind; its value is the release's name."""
@@ -74,7 +73,7 @@ def select_owned_objects(state: State, release: Secret, wanted: DesiredObjects) 
     """Narrow `wanted` to the existing objects that the release created, ignoring others with the same names."""
     name = get_release_name(release)
 
-    def own(rows: Mapping[str, T], table: str, is_own: Callable[[Any], bool]) -> dict[str, T]:
+    def own[T](rows: Mapping[str, T], table: str, is_own: Callable[[Any], bool]) -> dict[str, T]:
         found = (
             (
                 each,

@@ -3,7 +3,7 @@
 from collections import ChainMap
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import msgspec
 from msgspec import Struct
@@ -54,8 +54,6 @@ from consensus.model.network_policy import NetworkPolicy
 from consensus.model.volume import Volume
 from consensus.model.volume_group import PolicyRequest
 
-T = TypeVar("T")
-S = TypeVar("S", bound=Struct)
 Document = Mapping[str, Any]
 _APP_ONLY_CHECKS = ("readiness_check", "startup_check")
 """Checks that are dropped for jobs, which receive no requests."""
@@ -253,14 +251,14 @@ class _ManifestTranslator:
     def _list_documents_of_kind(self, kind: str) -> Iterator[Document]:
         return (document for document in self._documents if document["kind"] == kind)
 
-    def _read_spec(self, document: Document, kind: type[S]) -> S | None:
+    def _read_spec[S: Struct](self, document: Document, kind: type[S]) -> S | None:
         place, spec = _format_kind_and_name(document), document.get("spec") or {}
         found = convert_or_note(spec, kind, place, self._notes)
         if found is not None:
             self._notes += check_unsupported_fields(place, spec, kind)
         return found
 
-    def _read_specs(self, kind: str, settings: type[S]) -> dict[str, S]:
+    def _read_specs[S: Struct](self, kind: str, settings: type[S]) -> dict[str, S]:
         """Return the specs of the valid objects of `kind`, keyed by name."""
         found = {
             document["metadata"]["name"]: self._read_spec(document, settings)
@@ -278,7 +276,7 @@ class _ManifestTranslator:
         template = PodTemplate(metadata=read_metadata(document), spec=pod)
         return Workload(template=template, replicas=1, backoff_limit=0 if pod.restart_policy == "Never" else None)
 
-    def _convert_and_validate_spec(self, fields: Mapping[str, Any], kind: type[T], place: str) -> T | None:
+    def _convert_and_validate_spec[T](self, fields: Mapping[str, Any], kind: type[T], place: str) -> T | None:
         spec = convert_or_note(fields, kind, place, self._notes)
         if isinstance(spec, AppSpec | JobSpec | NetworkPolicy):
             self._notes += [DeployNote(f"{place}.{path}", text, refused=True) for path, text in spec.problems()]

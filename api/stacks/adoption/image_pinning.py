@@ -5,20 +5,16 @@ migrate the data.
 """
 
 from collections.abc import Collection, Sequence
-from typing import TypeVar
 
 from msgspec.structs import replace
 
 from api.deploy_engine.model.desired_state import DeployNote, DesiredObjects
-from api.specs.image_digest_pinning import W
 from consensus.model.architecture import normalize_architecture
 from consensus.model.cluster_image import tagged
 from consensus.model.image import get_digest_from_reference, repository
 from consensus.model.side_container import SideContainer
 from consensus.model.workload import WorkloadSpec
 from runtime.adoption.inventory import ProjectContainer, ProjectSurvey
-
-C = TypeVar("C", bound=WorkloadSpec | SideContainer)
 
 
 def pin_running_images(
@@ -32,7 +28,7 @@ def pin_running_images(
     notes: list[DeployNote] = []
     containers = sorted(survey.containers, key=lambda each: not each.is_running)
 
-    def keep(new: C) -> C:
+    def keep[C: WorkloadSpec | SideContainer](new: C) -> C:
         own = [each for each in containers if each.service.lower() == new.name]
         place = f"services.{new.name}.image"
         if _normalise_image_reference(new.image.partition("@")[0]) in map(_normalise_image_reference, built):
@@ -73,7 +69,7 @@ def pin_running_images(
             return replace(new, image=image["Id"], pull_policy="never")
         return new
 
-    def keep_all(spec: W) -> W:
+    def keep_all[W: WorkloadSpec](spec: W) -> W:
         return keep(spec).map_side_containers(keep)
 
     apps = {name: keep_all(spec) for name, spec in wanted.apps.items()}

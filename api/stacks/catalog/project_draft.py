@@ -4,7 +4,7 @@ import io
 import posixpath
 import re
 from collections.abc import Callable, Iterator, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 import yaml
@@ -25,7 +25,6 @@ from consensus.encoding.expansion_limits import (
     spend,
 )
 
-T = TypeVar("T")
 Service = dict[str, Any]
 _VALUES_PER_MOUNT = 20
 _UNQUOTED_TEXT = re.compile(r"true|false|0|[1-9][0-9]{0,8}")
@@ -204,7 +203,7 @@ class ProjectDraft:
         return ComposeFiles(file=text.getvalue(), variables=variables, files=dict(self._files))
 
 
-def convert_template_value(value: Any, kind: type[T], place: str) -> T:
+def convert_template_value[T](value: Any, kind: type[T], place: str) -> T:
     """Convert `value` to the type `kind`. Raises BrokenTemplate, naming its location `place` in the template."""
     try:
         return msgspec.convert(value, kind, strict=False)

@@ -10,7 +10,7 @@ the rendering rules.
 import fnmatch
 import glob
 from collections.abc import Collection, Iterator
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -48,7 +48,6 @@ from consensus.queries.deploys.stack_deploys import list_deploys
 from consensus.queries.deploys.stack_state import find_current_deploy
 from consensus.store.state import State
 
-W = TypeVar("W", AppSpec, JobSpec)
 _SEARCHED_FIELDS = EXPANDED_FIELDS | {"sidecars", "init_containers"}
 
 
@@ -185,7 +184,7 @@ def _is_unsuccessful_deploy(rows: list[StackDeploy], index: int) -> bool:
     return bool(rows) and rows[index].status is not StackDeployStatus.SUCCEEDED
 
 
-def _strip_manual_changes(rendered: W, live: Any, earlier: Collection[W]) -> W:
+def _strip_manual_changes[W: (AppSpec, JobSpec)](rendered: W, live: Any, earlier: Collection[W]) -> W:
     """Infer the spec that deploys applied: `live` without its manual changes.
 
     A value counts as manual if neither `rendered` nor any of the `earlier` specs has it.
@@ -282,7 +281,7 @@ async def _import_source(
     )
 
 
-def _remove_stack_settings_from_spec(spec: W, settings: StackSettings) -> W:
+def _remove_stack_settings_from_spec[W: (AppSpec, JobSpec)](spec: W, settings: StackSettings) -> W:
     """Return a deployed spec as the compose files defined it.
 
     This removes the effects of `settings` and the mounts of secret variables.

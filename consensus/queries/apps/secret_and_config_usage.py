@@ -1,7 +1,6 @@
 """Finds the apps, jobs and other objects that use a secret or config file, and the versions they use."""
 
 from collections.abc import Callable, Iterator, Mapping
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -20,8 +19,6 @@ from consensus.store import secondary_indexes
 from consensus.store.name_resolution import find_row_key
 from consensus.store.state import State
 
-C = TypeVar("C", bound=ContainerSettings)
-W = TypeVar("W", bound=WorkloadSpec)
 FIELDS: Mapping[str, str] = {"secrets": "secrets", "config_files": "configs"}
 """Maps each table to the spec field that refers to its rows."""
 
@@ -49,7 +46,7 @@ def uses_secrets_or_configs(spec: WorkloadSpec) -> bool:
     return any(container.secrets or container.configs for container in spec.side_containers)
 
 
-def transform_secret_and_config_mounts(spec: W, change: Callable[[str, DataMount], DataMount]) -> W:
+def transform_secret_and_config_mounts[W: WorkloadSpec](spec: W, change: Callable[[str, DataMount], DataMount]) -> W:
     """Return `spec` with each secret and config mount of its containers replaced by `change(table, mount)`."""
     return _map_mounts_with_paths(spec, lambda table, mount, _: change(table, mount))
 
@@ -58,15 +55,15 @@ RenameCallback = Callable[[str, str, str], str]
 """A callback that takes (table, name, field path) and returns the replacement name."""
 
 
-def rename_secrets_and_configs(spec: W, change: RenameCallback) -> W:
+def rename_secrets_and_configs[W: WorkloadSpec](spec: W, change: RenameCallback) -> W:
     """Return `spec` with the secrets and config files of its containers renamed by `change`."""
     return _map_mounts_with_paths(
         spec, lambda table, mount, path: replace(mount, name=change(table, mount.name, f"{path}.name"))
     )
 
 
-def _map_mounts_with_paths(spec: W, change: Callable[[str, DataMount, str], DataMount]) -> W:
-    def container(of: C, path: str) -> C:
+def _map_mounts_with_paths[W: WorkloadSpec](spec: W, change: Callable[[str, DataMount, str], DataMount]) -> W:
+    def container[C: ContainerSettings](of: C, path: str) -> C:
         changes = {
             field: [change(table, mount, f"{path}{field}[{i}]") for i, mount in enumerate(getattr(of, field))]
             for table, field in FIELDS.items()

@@ -4,14 +4,12 @@ The encrypted fields are those whose names end with `_sealed`.
 """
 
 from collections.abc import Iterator, Mapping
-from typing import TypeVar
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus.store.state import State
 
-S = TypeVar("S", bound=Struct)
 TABLES = ("backup_policies", "backup_schedules", "data_keys", "restores", "second_factors", "volumes")
 """The tables that have encrypted fields, in addition to the cluster's own row."""
 
@@ -34,7 +32,7 @@ def list_encrypted_values(row: Struct) -> Iterator[bytes]:
             yield value
 
 
-def replace_encrypted_values(row: S, successors: Mapping[bytes, bytes]) -> S:
+def replace_encrypted_values[S: Struct](row: S, successors: Mapping[bytes, bytes]) -> S:
     """Return `row` with each encrypted value replaced according to `successors`. Other values are unchanged."""
     changes: dict[str, object] = {}
     for name in row.__struct_fields__:

@@ -7,7 +7,7 @@ db` must not delete another project's `db`.
 
 import sys
 from collections.abc import Callable, Coroutine
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -19,7 +19,6 @@ if TYPE_CHECKING:
     from hivemind.client import ApiError
     from hivemind.client._async.requests import AsyncRequests
 
-T = TypeVar("T")
 _FIRST_VERSION_COMMANDS = {
     ("app", "delete"),
     ("app", "restart"),
@@ -38,7 +37,7 @@ check, so scripts may rely on them finding resources in other namespaces.
 """
 
 
-async def run_with_namespace_guard(
+async def run_with_namespace_guard[T](
     client: AsyncRequests, path: str, change: Callable[[], Coroutine[Any, Any, T]], *, typed: str = ""
 ) -> T:
     """Run `change` on the resource at `path`, restricted to the chosen namespace, or else to `default`.
@@ -128,7 +127,9 @@ def _get_command_path(context: click.Context) -> tuple[str | None, ...]:
     return () if context.parent is None else (*_get_command_path(context.parent), context.command.name)
 
 
-async def _run_in_namespace(client: AsyncRequests, namespace: str, change: Callable[[], Coroutine[Any, Any, T]]) -> T:
+async def _run_in_namespace[T](
+    client: AsyncRequests, namespace: str, change: Callable[[], Coroutine[Any, Any, T]]
+) -> T:
     client.namespace = namespace
     try:
         return await change()

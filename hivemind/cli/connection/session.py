@@ -5,7 +5,7 @@ import os
 import re
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 import click
@@ -32,7 +32,6 @@ if TYPE_CHECKING:
 API_PORT = 4483
 DEFAULT_SERVER = f"http://127.0.0.1:{API_PORT}"
 _HOST = re.compile(r"([\w.-]+|\[[\da-fA-F:.]+\])(?::(\d+))?")
-T = TypeVar("T")
 TYPED_ARGS_KEY = "hivemind.typed"
 """The key under which click's `meta` stores the command line as the user typed it."""
 
@@ -170,7 +169,7 @@ class Session(Struct, frozen=True):
             raise click.UsageError(f"--namespace is {self.namespace!r}, but `namespace` in the file is {own!r}")
         return replace(self, namespace=str(own))
 
-    def ask(self, work: Callable[[AsyncRequests], Coroutine[Any, Any, T]], *, anonymous: bool = False) -> T:
+    def ask[T](self, work: Callable[[AsyncRequests], Coroutine[Any, Any, T]], *, anonymous: bool = False) -> T:
         """Call `work` with a lightweight API client, and return its result.
 
         `work` must await nothing but that client's requests. It usually runs without an event loop or httpx, which take
@@ -200,7 +199,7 @@ class Session(Struct, frozen=True):
         status = self.ask(lambda client: client.get("/cluster"))
         return status["node_id"], status["version"]
 
-    def run(self, work: Callable[[Client], Awaitable[T]], *, anonymous: bool = False) -> T:
+    def run[T](self, work: Callable[[Client], Awaitable[T]], *, anonymous: bool = False) -> T:
         """Run `work` under trio with a full API client, and return its result."""
         from hivemind.system.interruptible import run_interruptible
 

@@ -3,7 +3,7 @@
 import os
 from collections.abc import Callable, Mapping
 from datetime import UTC
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
 import msgspec
@@ -17,7 +17,6 @@ if TYPE_CHECKING:
     from consensus.model.backup import Target
     from runtime.stores.location import Location
 
-F = TypeVar("F", bound=Callable[..., Any])
 S3_SCHEME = "s3://"
 
 S3_SECRET_OPTION: Callable[[Any], Any] = secret_file_option(
@@ -87,7 +86,7 @@ def parse_backup_location(text: str, options: Mapping[str, Any]) -> BackupLocati
     return BackupLocationArgument(target, secret_key)
 
 
-def passphrase_option(
+def passphrase_option[F: Callable[..., Any]](
     *, required: bool = False, help: str = "File with the passphrase of the backup repository."
 ) -> Callable[[F], F]:
     """Return the ``--passphrase-file`` option, which passes the file's contents as `passphrase`."""

@@ -1,12 +1,10 @@
 """Combine click options into groups that several commands can share."""
 
 from collections.abc import Callable, Sequence
-from typing import Any, TypeVar
-
-F = TypeVar("F")
+from typing import Any
 
 
-def combine_options(options: Sequence[Callable[[Any], Any]]) -> Callable[[F], F]:
+def combine_options[F](options: Sequence[Callable[[Any], Any]]) -> Callable[[F], F]:
     """Return one decorator that applies all `options`. The help lists them in the given order."""
 
     def decorate(command: F) -> F:

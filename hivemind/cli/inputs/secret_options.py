@@ -2,16 +2,14 @@
 
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
 from hivemind.system.secret_files import BadSecretFile
 
-F = TypeVar("F", bound=Callable[..., Any])
 
-
-def secret_file_option(
+def secret_file_option[F: Callable[..., Any]](
     flag: str, name: str, read: Callable[[Path], object], *, help: str, required: bool = False
 ) -> Callable[[F], F]:
     """Return a click option that reads a secret file and passes the result as the parameter `name`.

@@ -1,7 +1,7 @@
 """Tell the CLI user about cluster operations that are queued behind another operation."""
 
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from hivemind.client.errors import ApiError, ClientError
 from hivemind.terminal.control_escaping import escape_control_sequences
@@ -11,7 +11,6 @@ if TYPE_CHECKING:
     from hivemind.cli.connection.session import Session
     from hivemind.client._async.requests import AsyncRequests
 
-T = TypeVar("T")
 _MAX_SHOWN = 5
 _POLL_S = 2.0
 
@@ -41,7 +40,7 @@ async def describe_waiting_operations(client: AsyncRequests, namespace: str | No
     ]
 
 
-def run_request_showing_blockers(session: Session, name: str, work: Callable[[AsyncRequests], Awaitable[T]]) -> T:
+def run_request_showing_blockers[T](session: Session, name: str, work: Callable[[AsyncRequests], Awaitable[T]]) -> T:
     """Run a slow request on the object `name`, and return its result.
 
     While the request is queued behind other operations, print what it is waiting for.
@@ -49,7 +48,7 @@ def run_request_showing_blockers(session: Session, name: str, work: Callable[[As
     return session.run(lambda client: await_request_showing_blockers(client, name, work))
 
 
-async def await_request_showing_blockers(
+async def await_request_showing_blockers[T](
     client: AsyncRequests, name: str, work: Callable[[AsyncRequests], Awaitable[T]]
 ) -> T:
     """Await `work` while printing what it is queued behind.

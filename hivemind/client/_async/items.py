@@ -1,14 +1,12 @@
 """An iterator over the chunks or lines of a streamed HTTP response, with safe cleanup."""
 
 from collections.abc import AsyncIterator, Callable
-from typing import Generic, Self, TypeVar
+from typing import Self
 
 import httpx2
 
-Item = TypeVar("Item")
 
-
-class AsyncItems(Generic[Item]):
+class AsyncItems[Item]:
     """Wraps `items`, an iterator over the response `answer`, and converts transport errors with `translate`.
 
     Close it before the response. httpx reads through nested generators, and only the outermost can be closed. Closing

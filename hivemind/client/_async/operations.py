@@ -1,19 +1,17 @@
 """The base class of the client's typed methods for each resource type."""
 
 from collections.abc import Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from hivemind.client._async.transport import AsyncTransport
 from hivemind.client.answers import page_of
 from hivemind.client.models import Page, Scalar
 
-T = TypeVar("T")
-
 
 class AsyncOperations(AsyncTransport):
     """Extends the transport with `list_of`, which fetches one page of a list as typed objects."""
 
-    async def list_of(self, path: str, key: str, kind: type[T], query: Mapping[str, Scalar]) -> Page[T]:
+    async def list_of[T](self, path: str, key: str, kind: type[T], query: Mapping[str, Scalar]) -> Page[T]:
         # `get` cannot be used, because a filter may be named `path`.
         return page_of((await self.request("GET", path, params=query)).data, key, kind)
 

@@ -163,7 +163,7 @@ class AsyncTransport(AsyncRequests):
 
     async def events(
         self, *, types: Sequence[str] = (), resources: Sequence[str] = (), since: str | None = None
-    ) -> AsyncGenerator[ClientEvent, None]:
+    ) -> AsyncGenerator[ClientEvent]:
         """Stream the events after the event ID `since`, or only new events if it is None.
 
         If the server fails, hangs or loses its leader, the stream resumes on another server without gaps or duplicates.

@@ -160,7 +160,7 @@ class SyncTransport(SyncRequests):
 
     def events(
         self, *, types: Sequence[str] = (), resources: Sequence[str] = (), since: str | None = None
-    ) -> Generator[ClientEvent, None, None]:
+    ) -> Generator[ClientEvent]:
         """Stream the events after the event ID `since`, or only new events if it is None.
 
         If the server fails, hangs or loses its leader, the stream resumes on another server without gaps or duplicates.

@@ -1,15 +1,12 @@
 """Response types that several API operations share."""
 
-from typing import Generic, TypeVar
-
 from msgspec import Struct
 
-T = TypeVar("T")
 Scalar = str | int | float | bool | None
 """The value of a query parameter. None leaves the parameter out."""
 
 
-class Page(Struct, Generic[T], frozen=True):
+class Page[T](Struct, frozen=True):
     """One page of a list.
 
     `total` is the length of the whole filtered list. `next_offset` is None on the last page, and `prev_offset` on the

@@ -10,7 +10,7 @@ nodes.
 import heapq
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Container, Iterable, Mapping
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from hivemind.orchestrator.scheduler.capacity import CandidateNode
 
@@ -18,7 +18,6 @@ Rank = tuple[float, int, str]
 """The sort key of a node, as in `CandidateNode.rank`: (cost, number of tasks, node id)."""
 Entry = tuple[int, float, Rank]
 """A heap entry: (the app's replicas on the node, cost including affinity, rank)."""
-E = TypeVar("E", bound=tuple[Any, ...])
 
 
 class NodeAssignmentLog:
@@ -33,7 +32,7 @@ class NodeAssignmentLog:
             self.taken.append(candidate)
 
 
-class _NodeQueue(ABC, Generic[E]):
+class _NodeQueue[E: tuple[Any, ...]](ABC):
     """Base class for a heap of candidate nodes.
 
     `affinity_costs` maps node ids to the part of the cost that stays the same for the whole batch.

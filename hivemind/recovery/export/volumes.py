@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
 from pathlib import Path
-from typing import IO, TypeVar, cast
+from typing import IO, cast
 
 import trio
 
@@ -32,7 +32,6 @@ from runtime.volumes.backups.incremental_store import DATA_FOLDER, IncrementalBa
 from runtime.volumes.backups.naming_and_retention import parse_backup_name
 from runtime.volumes.thread_streams import BlockingChunkReader
 
-T = TypeVar("T")
 DUMP_FILE = "dump"
 _PRIVILEGED_ATTRIBUTES = (f"{XATTR_PAX_PREFIX}security.", f"{XATTR_PAX_PREFIX}trusted.")
 
@@ -69,7 +68,7 @@ class _SingleStreamPoint(ExportablePoint):
     ) -> None:
         self.summary, self._open, self._open_part = summary, read, read_part
 
-    async def _read_in_thread(self, use: Callable[[IO[bytes]], T], only: str = "") -> T:
+    async def _read_in_thread[T](self, use: Callable[[IO[bytes]], T], only: str = "") -> T:
         """Call `use` in a worker thread with a file object for the compressed contents."""
         with translate_read_errors(self.summary.point):
             async with self._open_part(only) if only and self._open_part else self._open() as pieces:

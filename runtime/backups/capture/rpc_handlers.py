@@ -7,7 +7,6 @@ import math
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from functools import partial
-from typing import TypeVar
 
 import trio
 
@@ -22,8 +21,6 @@ from runtime.stores.store import StoreError
 from runtime.supervision.error_boundary import catch_and_report
 from runtime.volumes.results import BackupStoreFailed, VolumeBusy, VolumeError
 
-S = TypeVar("S", bound=Step)
-R = TypeVar("R")
 _STALLED_S = 3600.0
 """A backup may take any amount of time, but is aborted after this long without reading anything."""
 
@@ -66,7 +63,7 @@ class _CaptureWorker:
                 self._ending = VolumeError("the backup made no progress for an hour")
                 scope.cancel()
 
-    async def call(self, work: Callable[[CaptureSession, S], Awaitable[R]], step: S) -> R:
+    async def call[S: Step, R](self, work: Callable[[CaptureSession, S], Awaitable[R]], step: S) -> R:
         results, errors, done = list[R](), list[VolumeError](), trio.Event()
 
         async def run() -> None:
@@ -136,7 +133,7 @@ class CaptureRpcHandler:
         finally:
             del self._workers[step.stack, step.point]
 
-    async def _call(self, work: Callable[[CaptureSession, S], Awaitable[R]], step: S) -> R:
+    async def _call[S: Step, R](self, work: Callable[[CaptureSession, S], Awaitable[R]], step: S) -> R:
         if (worker := self._workers.get((step.stack, step.point))) is None:
             raise VolumeBusy("the daemon restarted during the backup")
         return await worker.call(work, step)

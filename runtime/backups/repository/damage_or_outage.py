@@ -5,14 +5,11 @@ object's ACL and from revoked credentials. An object counts as damaged only if i
 """
 
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from runtime.backups.repository.key_file import KEY_FILE
 from runtime.stores.location import Location
 from runtime.stores.retries import ReadFailed, StoreUnavailable, are_retries_limited, limit_retries_to_seconds
 from runtime.stores.store import ObjectUnreadable, StoreError
-
-T = TypeVar("T")
 
 
 async def require_store_reachable(location: Location, error: StoreError) -> None:
@@ -24,7 +21,7 @@ async def require_store_reachable(location: Location, error: StoreError) -> None
         raise StoreUnavailable(str(error)) from error
 
 
-async def read_and_confirm_damage(location: Location, read: Callable[[], Awaitable[T]]) -> T:
+async def read_and_confirm_damage[T](location: Location, read: Callable[[], Awaitable[T]]) -> T:
     """Call `read`, and confirm a failure before reporting it as damage.
 
     Raises ObjectUnreadable only for a damaged object, and another StoreError otherwise.

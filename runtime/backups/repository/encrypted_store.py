@@ -119,9 +119,7 @@ class EncryptedStore:
             checked = await stack.enter_async_context(aclosing(self._translate_unreadable_errors(name, pieces)))
             yield self._decrypt(name, cast(IO[bytes], BlockingChunkReader(checked)), key)
 
-    async def _translate_unreadable_errors(
-        self, name: str, pieces: AsyncIterator[bytes]
-    ) -> AsyncGenerator[bytes, None]:
+    async def _translate_unreadable_errors(self, name: str, pieces: AsyncIterator[bytes]) -> AsyncGenerator[bytes]:
         try:
             async for piece in pieces:
                 yield piece

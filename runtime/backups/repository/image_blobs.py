@@ -219,14 +219,14 @@ class BlobFolder:
                 # The reader reports the damage itself.
                 log.info("image_damage_not_marked", name=name, reason=str(error))
 
-    def list_blob_readers(self, digest: str) -> list[Callable[[], AsyncGenerator[bytes, None]]]:
+    def list_blob_readers(self, digest: str) -> list[Callable[[], AsyncGenerator[bytes]]]:
         """Return a reader for each stored form of a blob. Readers mark damage, so that the next backup repairs it."""
         name = make_blob_name(digest)
         has_parts = name in self._sizes or name + _PARTS in self._sizes
         readers = [self._read_parts] * has_parts + [self._read_unsplit_blob] * (name in self._whole_sizes)
         return [partial(each, digest) for each in readers]
 
-    async def _read_parts(self, digest: str) -> AsyncGenerator[bytes, None]:
+    async def _read_parts(self, digest: str) -> AsyncGenerator[bytes]:
         for part in await self._list_blob_part_digests(digest):
             yield await self._read_part(part)
 
@@ -253,7 +253,7 @@ class BlobFolder:
                 with suppress(RepositoryDamaged):
                     await self._read_part(part)
 
-    async def _read_unsplit_blob(self, digest: str) -> AsyncGenerator[bytes, None]:
+    async def _read_unsplit_blob(self, digest: str) -> AsyncGenerator[bytes]:
         try:
             async with (
                 self._whole.read(make_blob_name(digest)) as pieces,
@@ -401,7 +401,7 @@ class ImageBlobReader:
             if point.complete and (absent := point.image_blobs - listed):
                 raise ObjectLost(f"image blob {min(absent)} of recovery point {point.id} of {point.name} is missing")
 
-    async def read(self, digest: str) -> AsyncGenerator[bytes, None]:
+    async def read(self, digest: str) -> AsyncGenerator[bytes]:
         """Yield a blob's chunks and verify its digest, falling back to another copy on damage.
 
         Raises RepositoryDamaged.
@@ -453,7 +453,7 @@ def _decompress_verified(packed: bytes, digest: str) -> bytes | None:
     return data if compute_digest(data) == digest else None
 
 
-async def _split_into_parts(pieces: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
+async def _split_into_parts(pieces: AsyncIterator[bytes]) -> AsyncGenerator[bytes]:
     """Regroup chunks into parts of PART_BYTES, yielding at least one part.
 
     The last part is yielded only if `pieces` ends without an error.
@@ -467,7 +467,7 @@ async def _split_into_parts(pieces: AsyncIterator[bytes]) -> AsyncGenerator[byte
     yield bytes(ahead)
 
 
-async def _verify_stream_digest(pieces: AsyncIterator[bytes], digest: str) -> AsyncGenerator[bytes, None]:
+async def _verify_stream_digest(pieces: AsyncIterator[bytes], digest: str) -> AsyncGenerator[bytes]:
     checksum = hashlib.sha256()
     async for piece in pieces:
         await trio.to_thread.run_sync(checksum.update, piece)

@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mappi
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
 from pathlib import Path
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 from urllib.parse import urlsplit
 
 import anyio
@@ -99,7 +99,6 @@ from runtime.engine.registry_login import RegistryLogin
 from runtime.engine.system_reserve import NodeReserveLimiter
 from runtime.engine.volume_permissions import DirectoryPermissions
 
-T = TypeVar("T")
 _PARALLEL_INSPECTS = 8
 _RATE_S = 1.0
 
@@ -427,7 +426,7 @@ class DockerEngine:
     async def cpu_time(self, engine_id: str) -> CpuTime:
         return await self._fetch_stats_sample(engine_id, cpu_time, one_shot=True)
 
-    async def _fetch_stats_sample(
+    async def _fetch_stats_sample[T](
         self, engine_id: str, read: Callable[[dict[str, Any]], T | None], *, one_shot: bool
     ) -> T:
         """Request one sample of the statistics, and return the result of `read` on it.

@@ -3,7 +3,7 @@
 import ssl
 from collections.abc import Mapping
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import urlencode, urlsplit
 
 import msgspec
@@ -26,7 +26,6 @@ NEWEST_API = (1, 53)
 
 _UPGRADE_HEADERS = {"Connection": "Upgrade", "Upgrade": "tcp"}
 
-T = TypeVar("T")
 Params = Mapping[str, Any]
 
 
@@ -68,7 +67,7 @@ class EngineConnection:
         await self._read_body(answer)
         return answer
 
-    async def json(self, kind: type[T], method: str, path: str, **options: Any) -> T:
+    async def json[T](self, kind: type[T], method: str, path: str, **options: Any) -> T:
         """Send a request, read the whole response, and decode its JSON as `kind`."""
         body = (await self.request(method, path, **options)).body
         try:

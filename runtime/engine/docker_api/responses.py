@@ -8,19 +8,18 @@ SystemEvents, VolumeInspect. The fields keep the API's names.
 """
 
 from datetime import datetime
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from msgspec import Struct, field
 
 from runtime.engine.docker_api.errors import DockerAnswerError
 
-T = TypeVar("T")
 DECODE_ERRORS = (msgspec.DecodeError, ValueError, OverflowError, RecursionError)
 """The exceptions raised by decoding invalid JSON, or JSON of an unexpected type."""
 
 
-def decoded(kind: type[T], document: Any) -> T:
+def decoded[T](kind: type[T], document: Any) -> T:
     """Validate `document` and convert it to `kind`. Raises DockerAnswerError, which names the invalid field."""
     try:
         return msgspec.convert(document, kind)

@@ -3,7 +3,7 @@
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable
 from types import TracebackType
-from typing import Any, Generic, Self, TypeVar
+from typing import Any, Self
 
 import msgspec
 
@@ -12,11 +12,10 @@ from runtime.engine.docker_api.errors import DockerConnectionError, DockerError
 from runtime.engine.docker_api.multiplexed import FrameError, FrameParser, LineParser, Message
 from runtime.engine.docker_api.network_stream import BrokenConnection
 
-Item = TypeVar("Item")
 Opener = Callable[[], Awaitable[EngineResponse]]
 
 
-class ResponseStream(Generic[Item]):
+class ResponseStream[Item]:
     """A streaming response, usable as an async context manager and as an iterator over its items.
 
     The request is sent on entering the context, or else when the first item is requested. Both raise DockerError, or

@@ -9,7 +9,6 @@ import shutil
 import uuid
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 from msgspec import Struct
@@ -18,8 +17,6 @@ from runtime.engine.base import ContainerSpec, ContainerState, ContainerStatus
 from runtime.engine.env_file import merge_env, read_env_file
 from runtime.engine.process.ports import machine_has_ip_address
 from runtime.engine.process.process_identity import ProcessIdentity
-
-Document = TypeVar("Document")
 
 _SUPERVISOR_DIED = "its supervising process was killed"
 _KILLED_EXIT_CODE = 137
@@ -196,7 +193,7 @@ class TaskFiles:
         shutil.rmtree(hidden, ignore_errors=True)
 
 
-def _read_json_file(path: Path, kind: type[Document]) -> Document | None:
+def _read_json_file[Document](path: Path, kind: type[Document]) -> Document | None:
     try:
         return msgspec.json.decode(path.read_bytes(), type=kind)
     except FileNotFoundError:

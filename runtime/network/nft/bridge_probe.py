@@ -18,7 +18,6 @@ from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 from runtime.network import rtnetlink
 from runtime.network.namespaces import run_in_new_netns
@@ -44,7 +43,6 @@ from runtime.network.nft.ruleset import (
     make_replace_table_commands,
 )
 
-T = TypeVar("T")
 MODULE = "br_netfilter"
 SETTINGS = Path("/proc/sys/net/bridge")
 """This directory exists while the module is loaded."""
@@ -216,7 +214,7 @@ def _create_probe_namespace(
     return sockets
 
 
-def _run_keeping_netns_open(cleanup: ExitStack, work: Callable[[], T]) -> T:
+def _run_keeping_netns_open[T](cleanup: ExitStack, work: Callable[[], T]) -> T:
     cleanup.enter_context(_open_netlink())
     return work()
 

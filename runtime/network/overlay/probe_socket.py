@@ -9,7 +9,6 @@ import socket
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from types import TracebackType
-from typing import Generic, TypeVar
 
 import trio
 
@@ -23,10 +22,8 @@ _HEADERS_BYTES = 28
 _IP_FREEBIND, _IP_MTU_DISCOVER, _IP_PMTUDISC_DO = 15, 10, 2
 _DATAGRAM_BYTES = 65536
 
-Key = TypeVar("Key")
 
-
-class EchoSocket(Generic[Key]):
+class EchoSocket[Key]:
     """Sends overlay probes, and responds to probes from other nodes.
 
     Args:

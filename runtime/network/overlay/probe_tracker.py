@@ -1,12 +1,9 @@
 """Count consecutive unanswered probes for the overlay network's connectivity checks. Does no I/O."""
 
 from collections.abc import Callable, Iterable
-from typing import Generic, TypeVar
-
-Key = TypeVar("Key")
 
 
-class ProbeTracker(Generic[Key]):
+class ProbeTracker[Key]:
     """Counts consecutive misses for each probe key.
 
     Probes are sent in rounds, and a response counts only if it arrives before its round ends.

@@ -13,7 +13,7 @@ import zlib
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import IO, BinaryIO, TypeVar, cast
+from typing import IO, BinaryIO, cast
 
 import zstandard
 
@@ -35,7 +35,6 @@ DUMP_MARKS: Mapping[Compression, bytes] = {
 """The prefixes that mark stored database dumps: a skippable zstd frame, and an empty gzip member with a comment."""
 INDEX_MARK = b"hivemind-index-1\n"
 """The prefix of an incremental backup's index, after decompression."""
-T = TypeVar("T")
 MakeWriter = Callable[[str, Callable[[bytes], object]], TarWriter]
 _DECOMPRESS_STEP_BYTES = 1024
 """How many compressed zstd bytes are decompressed at a time. Kept small because 4 bytes can expand to 128 KiB of
@@ -103,7 +102,7 @@ def write_archive(
     return write_compressed(write_tar, write, compression)
 
 
-def write_compressed(
+def write_compressed[T](
     produce: Callable[[Callable[[bytes], object]], T], write: Callable[[bytes], object], compression: Compression
 ) -> T:
     """Compress the bytes that `produce` passes to its argument, and pass them to `write` in chunks."""

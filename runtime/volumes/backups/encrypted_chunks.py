@@ -121,7 +121,7 @@ async def _decrypt(
     await trio.to_thread.run_sync(check_magic)
     plain = encryption.decrypt_chunks(source, passphrase)
 
-    async def each() -> AsyncGenerator[bytes, None]:
+    async def each() -> AsyncGenerator[bytes]:
         try:
             async with aclosing(iterate_in_thread(plain)) as opened:
                 async for piece in opened:

@@ -192,7 +192,7 @@ class IncrementalBackupStore:
             )
 
 
-async def _stream_rebuilt_archive(pieces: Iterator[bytes]) -> AsyncGenerator[bytes, None]:
+async def _stream_rebuilt_archive(pieces: Iterator[bytes]) -> AsyncGenerator[bytes]:
     try:
         async with aclosing(iterate_in_thread(pieces)) as rebuilt:
             async for piece in rebuilt:

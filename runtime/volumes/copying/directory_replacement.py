@@ -17,14 +17,12 @@ import secrets
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TypeVar
 
 from consensus import atomic_files
 from runtime.trees import remove_tree
 from runtime.volumes.copying.tree_copy import TreeCopy, apply_metadata
 from runtime.volumes.pool import btrfs, quotas
 
-T = TypeVar("T")
 _PREFIX = ".hivemind-new-"
 _UNDO_DIRECTORY = ".hivemind-undo"
 """Directory with a complete copy of the old contents. While it exists, the volume may mix old and new files."""
@@ -35,7 +33,7 @@ _RENAME_EXCHANGE = 2
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
-def replace_contents(directory: Path, fill: Callable[[Path], T]) -> T:
+def replace_contents[T](directory: Path, fill: Callable[[Path], T]) -> T:
     """Call `fill` with an empty directory, and then replace `directory` with it. Returns the result of `fill`.
 
     If `fill` raises, `directory` is unchanged. Raises OSError.

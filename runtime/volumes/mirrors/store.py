@@ -17,7 +17,6 @@ from collections import Counter
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager, suppress
 from pathlib import Path
-from typing import TypeVar, TypeVarTuple
 
 import msgspec
 import trio
@@ -28,9 +27,6 @@ from runtime.directory_listing import read_entries
 from runtime.volumes.mirrors.lag_clock import Stamp
 from runtime.volumes.pool import btrfs
 from runtime.volumes.pool.pool import StoragePool
-
-T = TypeVar("T")
-Arguments = TypeVarTuple("Arguments")
 
 _RECORD = ".record"
 _THREADS = 16
@@ -96,7 +92,7 @@ class MirrorStore:
                 self.received = await self.run_blocking(_read_received_snapshots, self.get_folder(_RECORD))
                 self._is_open = True
 
-    async def run_blocking(self, function: Callable[[*Arguments], T], *arguments: *Arguments) -> T:
+    async def run_blocking[*Arguments, T](self, function: Callable[[*Arguments], T], *arguments: *Arguments) -> T:
         """Call a function in this store's own thread pool, so that a slow disk cannot starve Raft of threads."""
         return await trio.to_thread.run_sync(function, *arguments, limiter=self._threads)
 

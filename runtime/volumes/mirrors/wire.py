@@ -16,7 +16,7 @@ Other versions use this protocol too, so fields may only be added.
 
 import os
 import time
-from typing import Annotated, TypeVar
+from typing import Annotated
 
 import msgspec
 import trio
@@ -26,8 +26,6 @@ from runtime.bulk_transfer import SocketWait, Steps, run_transfer_in_threads, wi
 from runtime.peers.channel import PeerStream
 from runtime.peers.framing import MAX_FRAME_BYTES, FrameError, send_frame
 from runtime.volumes.mirrors.lag_clock import Stamp
-
-T = TypeVar("T")
 
 SERVICE = "volume.rounds"
 SLICE_BYTES = 32 << 20
@@ -118,7 +116,7 @@ class ReplicationStream:
     async def send(self, message: Offer | SliceEnd | Reply) -> None:
         await send_frame(self._stream, message)
 
-    async def receive(self, kind: type[T]) -> T:
+    async def receive[T](self, kind: type[T]) -> T:
         size = _decode_length(await self._read(_LENGTH_BYTES))
         try:
             return msgspec.msgpack.decode(await self._read(size), type=kind)

@@ -67,7 +67,7 @@ class DamageScan:
     def close(self) -> None:
         self._steps.close()
 
-    def _walk_and_read_files(self) -> Generator[None, None, None]:
+    def _walk_and_read_files(self) -> Generator[None]:
         folders: list[tuple[int | None, bytes, list[bytes]]] = [(None, b"", [os.fsencode(self._top)])]
         try:
             with mmap.mmap(-1, _CHUNK_BYTES) as buffer:

@@ -1,6 +1,6 @@
 """Tests the pure state machine of one task, whose reported states never go backwards."""
 
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 from hypothesis import given, settings
@@ -70,7 +70,6 @@ TASK = Task(
     node_id="n1",
     status=TaskStatus(state=TaskState.ASSIGNED),
 )
-E = TypeVar("E")
 
 
 def container(status: Any = "running", **more: Any) -> ContainerState:
@@ -108,7 +107,7 @@ class Bench:
     def assign(self) -> list[Effect]:
         return self.give(TaskAssigned(self.task, self.spec))
 
-    def only(self, kind: type[E]) -> E:
+    def only[E](self, kind: type[E]) -> E:
         found = [effect for effect in self.effects if isinstance(effect, kind)]
         assert len(found) == 1, self.effects
         return found[0]

@@ -10,12 +10,10 @@ are unique, or if writes return a growing version.
 
 import math
 from collections.abc import Hashable, Iterable
-from typing import Protocol, TypeVar
-
-S = TypeVar("S", bound=Hashable)
+from typing import Protocol
 
 
-class Step(Protocol[S]):
+class Step[S: Hashable](Protocol):
     """An operation with its result. If the result is unknown, `ended_s` is infinite: it applies once or never."""
 
     @property
@@ -28,7 +26,7 @@ class Step(Protocol[S]):
         """Yield the model's next state, or nothing if the observed result is impossible in `state`."""
 
 
-def find_violation(history: Iterable[Step[S]], initial: S) -> Step[S] | None:
+def find_violation[S: Hashable](history: Iterable[Step[S]], initial: S) -> Step[S] | None:
     """Return the operation whose response is the first that no order explains; None for a linearizable history."""
     steps = sorted(history, key=lambda step: (math.isinf(step.ended_s), step.began_s))
     known = sum(not math.isinf(step.ended_s) for step in steps)
@@ -64,7 +62,7 @@ def find_violation(history: Iterable[Step[S]], initial: S) -> Step[S] | None:
     return furthest
 
 
-def describe_violation(history: Iterable[Step[S]], violation: Step[S]) -> str:
+def describe_violation[S: Hashable](history: Iterable[Step[S]], violation: Step[S]) -> str:
     """Return `violation`, the operations that overlap it, and the last ones before it, each on a line."""
     steps = sorted((step for step in history if step.began_s <= violation.ended_s), key=lambda step: step.ended_s)
     earlier = sum(step.ended_s < violation.began_s for step in steps)

@@ -201,7 +201,7 @@ class SimulatedEngine(FakeEngine):
         until_s: float | None = None,
         follow: bool = False,
     ) -> AbstractAsyncContextManager[AsyncIterator[LogLines]]:
-        async def read(process: Process | None) -> AsyncGenerator[LogLines, None]:
+        async def read(process: Process | None) -> AsyncGenerator[LogLines]:
             position = 0 if tail is None or process is None else max(0, len(process.lines) - tail)
             while process is not None:
                 changed, has_ended = process.changed, process.ended.is_set()

@@ -14,7 +14,7 @@ from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
 from queue import SimpleQueue
-from typing import Any, TypeVar
+from typing import Any
 
 import outcome
 import pytest
@@ -25,8 +25,6 @@ from hivemind.client._sync import transport
 from runtime import bulk_transfer
 from tests.support.simulated.host import current_host
 from tests.support.simulated.loop import SimulatedLoop
-
-T = TypeVar("T")
 
 
 class _Worker(greenlet):  # type: ignore[misc]
@@ -44,7 +42,7 @@ class LockstepLoop(SimulatedLoop):
         self._results = SimpleQueue[outcome.Outcome[Any]]()
         self._is_over = False
 
-    def run(self, function: Callable[..., Awaitable[T]], *arguments: Any) -> T:
+    def run[T](self, function: Callable[..., Awaitable[T]], *arguments: Any) -> T:
         if isinstance(worker := getcurrent(), _Worker):
             result: outcome.Outcome[T] = worker.parent.switch(partial(function, *arguments))
             return result.unwrap()
@@ -62,7 +60,7 @@ class LockstepLoop(SimulatedLoop):
             raise
         return result.unwrap()
 
-    def call(self, function: Callable[..., T], *arguments: Any) -> T:
+    def call[T](self, function: Callable[..., T], *arguments: Any) -> T:
         async def call() -> T:
             return function(*arguments)
 
@@ -159,7 +157,7 @@ async def _sleep_shielded(seconds: float) -> None:
         await trio.sleep(seconds)
 
 
-async def _run_worker(
+async def _run_worker[T](
     function: Callable[..., T], *arguments: Any, limiter: trio.CapacityLimiter | None = None, **_: object
 ) -> T:
     worker = _Worker(outcome.capture)

@@ -18,7 +18,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager, suppress
 from functools import partial, wraps
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 import trio
@@ -29,7 +29,6 @@ from tests.support.simulated import wall_clock
 from tests.support.simulated.host import current_host
 from tests.support.simulated.timers import Timers
 
-T = TypeVar("T")
 Rule = Callable[[trio.lowlevel.Task], bool]
 
 _BLOCKED_WORK_S = 2.0
@@ -66,7 +65,7 @@ class SimulatedLoop:
     def elapsed_s(self) -> float:
         return self._timers.now_s
 
-    def run(self, function: Callable[..., Awaitable[T]], *arguments: Any) -> T:
+    def run[T](self, function: Callable[..., Awaitable[T]], *arguments: Any) -> T:
         """Run an async function in the loop, and let time pass until it returns."""
 
         async def wait() -> T:
@@ -80,7 +79,7 @@ class SimulatedLoop:
 
         return trio.from_thread.run(wait, trio_token=self._token)
 
-    def call(self, function: Callable[..., T], *arguments: Any) -> T:
+    def call[T](self, function: Callable[..., T], *arguments: Any) -> T:
         """Call a synchronous function in the loop. No time passes."""
         return trio.from_thread.run_sync(function, *arguments, trio_token=self._token)
 
@@ -162,7 +161,7 @@ class SimulatedLoop:
         self._adjust_clock()
         self.nursery.cancel_scope.cancel()
 
-    async def _work(self, start: Callable[..., Awaitable[T]], /, *arguments: Any, **options: Any) -> T:
+    async def _work[T](self, start: Callable[..., Awaitable[T]], /, *arguments: Any, **options: Any) -> T:
         """Hold the clock meanwhile, since trio takes a task that waits for a thread or a process for idle."""
         if trio.lowlevel.current_trio_token() is not self._token:
             return await start(*arguments, **options)
@@ -177,7 +176,7 @@ class SimulatedLoop:
     def _replace_threads(self, patch: pytest.MonkeyPatch) -> None:
         to_thread, from_thread = trio.to_thread.run_sync, trio.from_thread.run
 
-        def call_back(function: Callable[..., Awaitable[T]], *arguments: Any, **options: Any) -> T:
+        def call_back[T](function: Callable[..., Awaitable[T]], *arguments: Any, **options: Any) -> T:
             async def pause_work() -> T:
                 self._count_work(-1)
                 try:
@@ -187,7 +186,7 @@ class SimulatedLoop:
 
             return from_thread(pause_work if _in_worker.get() else partial(function, *arguments), **options)
 
-        async def run_in_loop(function: Callable[..., T], *arguments: Any, **_: object) -> T:
+        async def run_in_loop[T](function: Callable[..., T], *arguments: Any, **_: object) -> T:
             await trio.lowlevel.checkpoint()
             return function(*arguments)
 

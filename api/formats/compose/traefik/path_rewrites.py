@@ -6,7 +6,6 @@ All functions raise ValueError if routes cannot express the middleware. Sources:
 
 import re
 from collections.abc import Iterable
-from typing import TypeVar
 from urllib.parse import quote
 
 from api.formats.compose.traefik.labels import Options, is_true, unescape_dollars
@@ -18,7 +17,6 @@ _REFERENCE = re.compile(r"\$(?:\{(\w+)\}|(\w+))|[^$]+|\$", re.ASCII)
 _SAFE_PATH_CHARACTERS = "!&()*+,;=:@/%"
 _LITERAL = re.compile(r"\^?((?:/(?:[\w~-]|\\\.)+)+/?)", re.ASCII)
 _MAX_PATTERN_LENGTH = 1024
-_Rule = TypeVar("_Rule", PathRewrite, PatternRedirect)
 
 
 def translate_rewrite(kind: str, options: Options) -> PathRewrite:
@@ -84,7 +82,7 @@ def _convert_named_groups(regex: str, replacement: str, safe: str) -> tuple[str,
     return pattern, _REFERENCE.sub(convert, unescape_dollars(replacement))
 
 
-def _validate_rewrite_or_redirect(rule: _Rule) -> _Rule:
+def _validate_rewrite_or_redirect[Rule: (PathRewrite, PatternRedirect)](rule: Rule) -> Rule:
     for _, problem in rule.problems():
         raise ValueError(problem)
     if len(rule.to) > _MAX_PATTERN_LENGTH:

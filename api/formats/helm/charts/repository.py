@@ -4,7 +4,6 @@ https://helm.sh/docs/topics/chart_repository/
 """
 
 from collections.abc import Awaitable, Callable, Mapping
-from typing import TypeVar
 from urllib.parse import urljoin, urlsplit
 
 import httpx2
@@ -21,7 +20,6 @@ from runtime.engine.registry_login import NoLogins, RegistryLogins
 from runtime.request_errors import REQUEST_ERRORS, describe_error
 from runtime.ssrf_protection import UserUrlGuard
 
-T = TypeVar("T")
 _TIMEOUT_S = 60.0
 
 
@@ -60,7 +58,7 @@ async def search(urls: UserUrlGuard, repository: ChartRepository, wanted: ChartS
     return await _run_with_repository_client(urls, repository, work)
 
 
-async def _run_with_repository_client(
+async def _run_with_repository_client[T](
     urls: UserUrlGuard,
     repository: ChartRepository,
     work: Callable[[RepositoryClient], Awaitable[T]],

@@ -5,11 +5,10 @@ behaviour are rejected with a reason.
 """
 
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
-F = TypeVar("F", bound=Callable[..., Any])
 _TRUE, _FALSE = ("1", "t", "true"), ("0", "f", "false", "none")
 _TLS_REASON = "nodes verify servers with their system's CA certificates"
 _SIGNATURE_REASON = "signatures of charts are not checked"
@@ -75,7 +74,7 @@ def _normalise_boolean_flag(text: str, switches: Iterable[str]) -> str | None:
     return None if off else name
 
 
-def add_ignored_and_rejected_flags(command: F) -> F:
+def add_ignored_and_rejected_flags[F: Callable[..., Any]](command: F) -> F:
     """Add Helm's ignored and rejected flags to `command` as hidden options, unless it defines them itself."""
     own = {name for each in getattr(command, "__click_params__", ()) for name in each.opts}
 

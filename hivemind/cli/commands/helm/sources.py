@@ -1,6 +1,6 @@
 """The options with which ``hivemind helm`` commands select a chart and set its values."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -8,7 +8,6 @@ import click
 
 from api.formats.helm.charts.model import overlay_values
 from api.formats.helm.charts.set_flags import AssignmentKind, apply_set_assignments
-from hivemind.cli.commands.helm.flags import F
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.deploying.helm_charts import load_values
 from hivemind.deploying.input_files import read
@@ -24,7 +23,7 @@ _SET_FLAGS: tuple[tuple[str, AssignmentKind, str], ...] = (
 """The suffix, value kind and help text of each `--set` flag, in the order in which Helm applies them."""
 
 
-def add_chart_source_options(command: F) -> F:
+def add_chart_source_options[F: Callable[..., Any]](command: F) -> F:
     """Add the flags that select the chart's version and repository."""
     options = [
         click.option("--version", default="", help="Version or constraint such as ^1.2 (default: the newest)."),
@@ -36,7 +35,7 @@ def add_chart_source_options(command: F) -> F:
     return combine_options(options)(command)
 
 
-def add_values_options(command: F) -> F:
+def add_values_options[F: Callable[..., Any]](command: F) -> F:
     """Add the flags for the chart's values."""
     options = [
         click.option(

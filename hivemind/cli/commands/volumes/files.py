@@ -55,7 +55,7 @@ async def download_backup(
         def write(piece: bytes) -> None:
             out.write(piece if sealer is None else sealer.encrypt(piece))
 
-        async def written(pieces: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
+        async def written(pieces: AsyncIterator[bytes]) -> AsyncGenerator[bytes]:
             nonlocal tail
             async for piece in pieces:
                 tail = (tail + piece)[-_TAIL_BYTES:]

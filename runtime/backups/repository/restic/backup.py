@@ -5,7 +5,7 @@ import time
 from collections.abc import AsyncIterator, Callable, Mapping
 from functools import partial
 from pathlib import Path
-from typing import IO, TypeVar, cast
+from typing import IO, cast
 
 import trio
 from msgspec import Struct
@@ -28,7 +28,6 @@ from runtime.volumes.backups.dump_format import unpack_dump
 from runtime.volumes.thread_streams import BlockingChunkReader, rechunk
 from runtime.waiting import open_first_error_nursery, wait_all
 
-T = TypeVar("T")
 _PARALLEL_UPLOADS = 3
 _REPAIRED = "data that the repository has lost, or that is damaged there, was uploaded again"
 
@@ -156,7 +155,7 @@ class ResticVolumeBackup:
                 is_excluded=self._is_excluded,
             ).write_all()
 
-    async def _run_and_upload_packs(self, write: Callable[[BlobWriter], T]) -> T:
+    async def _run_and_upload_packs[T](self, write: Callable[[BlobWriter], T]) -> T:
         """Run `write` in a thread, uploading the packs that it produces concurrently."""
         slots = trio.Semaphore(_PARALLEL_UPLOADS)
 

@@ -3,7 +3,7 @@
 import hashlib
 import os
 import threading
-from typing import Annotated, TypeVar
+from typing import Annotated
 
 import msgspec
 import zstandard
@@ -14,7 +14,6 @@ from msgspec import Meta, Struct
 
 from runtime.volumes.archives import encryption, key_derivation
 
-T = TypeVar("T")
 Id = Annotated[str, Meta(pattern=r"^[0-9a-f]{64}\Z")]
 """The SHA-256 of a blob's plaintext, or of a stored file."""
 OVERHEAD_BYTES = 32
@@ -103,7 +102,7 @@ class Key:
             _COMPRESSED + zstandard.ZstdCompressor().compress(msgspec.json.encode(value))
         )
 
-    def decrypt_json(self, sealed: bytes, kind: type[T]) -> T:
+    def decrypt_json[T](self, sealed: bytes, kind: type[T]) -> T:
         """Decrypt, decompress and decode a JSON file. Raises Corrupt."""
         plain = self.open(sealed)
         try:

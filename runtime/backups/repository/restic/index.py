@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import msgspec
 import trio
@@ -22,7 +22,6 @@ from runtime.backups.repository.restic.crypto import OVERHEAD_BYTES
 from runtime.backups.repository.restic.packs import PackBlobList, compute_pack_size, join_data_blob_keys, make_blob_key
 from runtime.stores.store import StoreError
 
-T = TypeVar("T")
 _SPOOLED_BYTES = 1 << 20
 _FILE_COST = 50
 """Loading an index file takes about as long as loading this many rows."""
@@ -66,7 +65,7 @@ CREATE TABLE seen (digest BLOB PRIMARY KEY, id TEXT) WITHOUT ROWID;
 """
 
 
-async def run_index_call_in_thread(function: Callable[..., T], *arguments: object) -> T:
+async def run_index_call_in_thread[T](function: Callable[..., T], *arguments: object) -> T:
     """Run a function that uses an index in a worker thread. SQLite errors are raised as StoreError."""
     import sqlite3
 

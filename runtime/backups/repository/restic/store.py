@@ -14,7 +14,6 @@ from contextlib import suppress
 from datetime import datetime
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 import structlog
 import trio
@@ -38,7 +37,6 @@ from runtime.waiting import open_first_error_nursery
 
 log = structlog.get_logger()
 
-T = TypeVar("T")
 DATA, INDEX, SNAPSHOTS, MARKS = "data", "index", "snapshots", "marks"
 PARALLEL_REQUESTS = 16
 KEYS, _LOCKS, _CONFIG = "keys", "locks", "config"
@@ -67,7 +65,7 @@ class _Lock(Struct, frozen=True):
     hostname: str = ""
 
 
-async def run_each_concurrently(
+async def run_each_concurrently[T](
     function: Callable[[T], Awaitable[object]], items: Collection[T], limit: int = PARALLEL_REQUESTS
 ) -> None:
     waiting = iter(items)

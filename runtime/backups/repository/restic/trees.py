@@ -10,7 +10,7 @@ import stat
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import datetime, timedelta
 from functools import lru_cache
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any
 
 import msgspec
 import zstandard
@@ -19,7 +19,6 @@ from msgspec import Meta, Struct
 from runtime.backups.repository.restic.crypto import Corrupt, Id
 from runtime.volumes.thread_streams import open_chunks_as_file
 
-T = TypeVar("T")
 VOLUME, DUMP = "volume", "dump"
 """The name of the single entry in a snapshot's root.
 
@@ -168,7 +167,7 @@ def is_file_unchanged(node: TreeEntry, status: os.stat_result) -> bool:
     return node.mtime == (node.ctime if status.st_mtime_ns == status.st_ctime_ns else format_time(status.st_mtime_ns))
 
 
-def batch_nodes(items: Iterable[T], get_node: Callable[[T], TreeEntry]) -> Iterator[list[T]]:
+def batch_nodes[T](items: Iterable[T], get_node: Callable[[T], TreeEntry]) -> Iterator[list[T]]:
     """Group items into batches whose blobs are looked up in one query. A large file ends its batch, to bound memory."""
     batch, weight = list[T](), 0
     for item in items:

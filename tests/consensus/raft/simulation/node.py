@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 @types.coroutine
-def _yield_once() -> Generator[None, None, None]:
+def _yield_once() -> Generator[None]:
     yield
 
 
