@@ -80,7 +80,7 @@ def _check_packet_protocol_version(plain: bytes) -> None:
     """Raise `VersionMismatch` if an undecodable packet uses an unsupported protocol version."""
     try:
         versions = _versions_decoder.decode(plain)
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+    except msgspec.MsgspecError, UnicodeDecodeError, RecursionError:
         return
     check_overlap(versions.lowest_version, versions.highest_version)
 

@@ -110,7 +110,7 @@ class UdpTransport:
         """See `PacketTransport`."""
         try:
             datagram, source = self._bound.recvfrom(MAX_DATAGRAM_BYTES)
-        except (BlockingIOError, ConnectionError):
+        except BlockingIOError, ConnectionError:
             return None
         return datagram, _unmap_ipv4(source)
 

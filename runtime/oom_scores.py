@@ -28,7 +28,7 @@ def read_score(pid: int | str = "self") -> int:
     """Return a process's OOM score adjustment, or 0 if it cannot be read."""
     try:
         return int(_get_score_path(pid).read_text())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0
 
 

@@ -53,7 +53,7 @@ def validate_private_ca_pem(pem: str) -> None:
         raise ValueError(f"{TRUSTED_CA}: expected only certificates, got a private key, which viewers could read")
     try:
         ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=pem)
-    except (ssl.SSLError, TypeError, ValueError):
+    except ssl.SSLError, TypeError, ValueError:
         expected = "expected the text of certificates in PEM, which begins with -----BEGIN CERTIFICATE-----"
         raise ValueError(f"{TRUSTED_CA}: {expected}") from None
 

@@ -33,7 +33,7 @@ def _parse_date_s(text: str) -> float | None:
     try:
         parts = parsedate_tz(text)
         return None if parts is None else float(mktime_tz(parts))
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
 
 

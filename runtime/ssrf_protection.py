@@ -144,7 +144,7 @@ class _CheckedAddressTransport(httpx2.AsyncBaseTransport):
         for address in addresses[:-1]:
             try:
                 return await inner.handle_async_request(_copy_request_to_address(address, request))
-            except (httpx2.ConnectError, httpx2.ConnectTimeout):
+            except httpx2.ConnectError, httpx2.ConnectTimeout:
                 continue
         return await inner.handle_async_request(_copy_request_to_address(addresses[-1], request))
 

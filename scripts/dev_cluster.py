@@ -316,7 +316,7 @@ class DevCluster:
     def _remove_containers(self) -> None:
         try:
             cluster_id = Identity.load(self.daemons[0].data_dir).cluster_id
-        except (IdentityBroken, IdentityMissing):
+        except IdentityBroken, IdentityMissing:
             return
         engine, labels = EngineApi(self.settings.docker_host), {CLUSTER: cluster_id}
         try:
@@ -333,7 +333,7 @@ class DevCluster:
                 identity = Identity.load(daemon.data_dir)
                 for name in (identity.node_id, f"proxy-{identity.node_id}"):
                     node_memory_folder(identity.cluster_id, name).remove()
-            except (IdentityBroken, IdentityMissing):
+            except IdentityBroken, IdentityMissing:
                 continue
             except OSError as error:
                 say(f"files of secrets may be left in memory: {error}")

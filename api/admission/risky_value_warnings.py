@@ -180,7 +180,7 @@ def _warn_if_outside_safe_range(field: str, value: object, rule: SafeRange, *, h
         return
     try:
         amount = float({"duration": duration_s, "size": memory_bytes, "count": float}[rule.kind](value))  # type: ignore[arg-type]
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return  # The value is invalid, so the request is rejected elsewhere.
     if rule.least <= amount <= rule.most or (rule.zero_lifts and not amount):
         return

@@ -30,7 +30,7 @@ def verify_password(password_hash: str, password: str) -> bool:
 def _verify_argon2_hash(password_hash: str, password: str) -> bool:
     try:
         return nacl.pwhash.argon2id.verify(password_hash.encode(), password.encode())
-    except (nacl.exceptions.InvalidkeyError, nacl.exceptions.ValueError):
+    except nacl.exceptions.InvalidkeyError, nacl.exceptions.ValueError:
         return False
 
 

@@ -114,7 +114,7 @@ async def _forward_input(socket: Socket, command: ExecStream) -> CloseReason:
             await _handle_client_message(message, command)
         except (msgspec.MsgspecError, ValueError) as error:
             return CloseReason(CLOSE_UNSUPPORTED_DATA, str(error)[:100])
-        except (GatewayError, OSError):
+        except GatewayError, OSError:
             # The command has ended or closed its stdin. `_send_output` sends the rest of the output, or the error.
             await trio.sleep_forever()
 

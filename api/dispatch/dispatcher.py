@@ -227,7 +227,7 @@ class Dispatcher(Struct, frozen=True):
         state = self.services.deps.replica.state
         try:
             return await self._respond(call, caller.arrived_s)
-        except (Conflict, InvalidRequest, NotFound):
+        except Conflict, InvalidRequest, NotFound:
             # Retry on a newer state, since the query may also name rows, and a row's children, such as a job's runs,
             # may be newer than the row.
             if not route.reads or identity is None or _is_row_missing(state, route.place, path):

@@ -28,7 +28,7 @@ async def reject_contradicting_body(call: Call) -> None:
         return
     try:
         fields = msgspec.json.decode(await call.read_raw_body(), type=dict[str, msgspec.Raw])
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         return  # Not a JSON object.
     except RecursionError:
         raise InvalidRequest(f"the body is nested too deeply, and {route.name} takes none") from None
@@ -50,7 +50,7 @@ def _agrees(call: Call, parameter: Parameter, value: bytes) -> bool:
         text = msgspec.json.decode(value, type=str) if value.startswith(b'"') else value.decode()
         if parameter.kind is Kind.BOOLEAN:
             return Query([(name, text)]).boolean(name) == call.query.boolean(name)
-    except (msgspec.DecodeError, UnicodeDecodeError, InvalidRequest):
+    except msgspec.DecodeError, UnicodeDecodeError, InvalidRequest:
         return False
     return text == (_find_target_namespace(call) if name == NAMESPACE.name else call.query.text(name))
 

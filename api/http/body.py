@@ -77,7 +77,7 @@ def _drop_response_only_fields(data: bytes, kind: Any, answer: type[Struct]) -> 
     """Remove from `data` the fields that only the response type `answer` has, or return None if there are none."""
     try:
         fields = msgspec.json.decode(data)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return None  # The caller reports the original error.
     only_answered = {field.encode_name for field in structs.fields(answer)} - set(list_field_names_at_path(kind, ""))
     if not isinstance(fields, dict) or only_answered.isdisjoint(fields):

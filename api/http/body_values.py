@@ -97,7 +97,7 @@ def find_nonstandard_json_values(data: bytes) -> Problems:
     """
     try:
         yield from find_unencodable_values(json.loads(data), "")
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return
 
 

@@ -59,7 +59,7 @@ def plan_settings_restore(call: Call, stack: str, contents: StackContents) -> tu
         return contents, []
     try:
         store = open_settings_store(call, stack)
-    except (Conflict, Unavailable):
+    except Conflict, Unavailable:
         # A restore is the way to repair damaged settings, so it must not depend on reading them.
         store = SettingsStore(call.state, lambda *_: encode_settings(StackSettings()), stack)
     if saved is None and store.row is None and find_stack_pipeline_config(call.state, stack) is None:

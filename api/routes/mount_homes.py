@@ -134,7 +134,7 @@ async def _describe_missing_path(call: Call, volume: Volume | None, sub_path: st
         return ""
     try:
         await call.deps.nodes.call(volume.node_id, LIST_FILES, FileRequest(volume.name, f"/{sub_path}"))
-    except (PathMissing, VolumeNotHere):
+    except PathMissing, VolumeNotHere:
         return ". That path does not exist in the volume, so it starts without written data"
     except VolumeUnreachable:
         return ". The volume's node does not respond, so that path was not checked"

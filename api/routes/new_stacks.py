@@ -165,7 +165,7 @@ async def choose_main_or_default_branch(call: Call, stack: str, spec: PipelineSp
             )
             host_keys = parse_host_keys(spec.build_config.host_key) if spec.build_config.host_key else []
             default, branches = await call.deps.list_branches(spec.repository_url, login, host_keys)
-        except (CheckoutFailed, OSError, InvalidRequest, PermissionDenied, Unavailable):
+        except CheckoutFailed, OSError, InvalidRequest, PermissionDenied, Unavailable:
             # The error is reported later, when the git source is saved or first deployed.
             return None
         return "main" if "main" in branches else default

@@ -27,7 +27,7 @@ async def _has_files(call: Call, place: VolumePath, *, if_file: bool = False) ->
     assert volume.node_id is not None
     try:
         found = await call.deps.nodes.call(volume.node_id, LIST_FILES, FileRequest(volume.name, f"/{place.path}"))
-    except (PathMissing, VolumeNotHere):
+    except PathMissing, VolumeNotHere:
         return False
     except PathRefused:
         return if_file  # It is no folder. An engine also leaves an empty file as a mount point.

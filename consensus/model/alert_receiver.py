@@ -260,7 +260,7 @@ class Silence(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omi
             yield "", "expected kind, subject or both, got none"
         try:
             parse_deadline(self.until)
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             expected = "expected a day such as 2027-06-30, or a time such as 2027-06-30T12:00:00Z"
             yield "until", f"{expected}, got {self.until!r}"
 

@@ -57,7 +57,7 @@ def _to_datetime(time_s: float, time_zone: str) -> datetime:
 def _is_valid_time_zone(name: str) -> bool:
     try:
         ZoneInfo(name)
-    except (KeyError, ValueError, OSError):
+    except KeyError, ValueError, OSError:
         return False
     return True
 

@@ -92,7 +92,7 @@ class SecurityPolicy(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
         for i, exception in enumerate(self.exceptions):
             try:
                 _ = exception.expires_at_s
-            except (ValueError, OverflowError):
+            except ValueError, OverflowError:
                 expected = "expected a day such as 2027-06-30, or a time such as 2027-06-30T12:00:00Z"
                 yield f"exceptions[{i}].expires", f"{expected}, got {exception.expires!r}"
 

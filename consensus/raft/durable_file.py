@@ -69,7 +69,7 @@ def write_checksummed_chunks(path: Path, magic: bytes, pieces: Iterable[bytes]) 
             file.write(_SEAL.pack(magic, length, checksum))
             file.flush()
             os.fsync(file.fileno())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         fresh.unlink(missing_ok=True)
         raise
     os.rename(fresh, path)

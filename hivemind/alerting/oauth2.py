@@ -33,7 +33,7 @@ async def fetch_token(http: httpx2.AsyncClient, client: OAuth2Client, client_sec
     answer = await fetch_response(url, http.post(url, data=form, headers={"Accept": "application/json"}))
     try:
         found = msgspec.json.decode(answer.content, type=_TokenResponse)
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         found = _TokenResponse()
     if answer.is_success and re.fullmatch("[ -~]+", found.access_token):
         return found.access_token

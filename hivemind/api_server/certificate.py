@@ -52,7 +52,7 @@ def is_certificate_current(
     try:
         certificate, *issuers = x509.load_pem_x509_certificates(files.certificate.read_bytes())
         extension = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-    except (OSError, ValueError, x509.ExtensionNotFound):
+    except OSError, ValueError, x509.ExtensionNotFound:
         return False
     covered = {*extension.get_values_for_type(x509.DNSName), *map(str, extension.get_values_for_type(x509.IPAddress))}
     key = _read_private_key(files.key)
@@ -100,7 +100,7 @@ def _read_private_key(path: Path) -> ec.EllipticCurvePrivateKey | None:
     """Read the private key, or return None if the file is missing or corrupt."""
     try:
         key = serialization.load_pem_private_key(path.read_bytes(), password=None)
-    except (OSError, ValueError, TypeError):
+    except OSError, ValueError, TypeError:
         return None
     return key if isinstance(key, ec.EllipticCurvePrivateKey) else None
 

@@ -218,7 +218,7 @@ class CertificateController:
                 await self._obtain_certificate(name, settings)
             except (AcmeError, pem.Unusable, CertificateInvalid) as error:
                 await self._record_order_failure(name, error, settings)
-            except (_Overtaken, ConsensusError):
+            except _Overtaken, ConsensusError:
                 raise
             except Exception as error:
                 report_error(f"certificate {name}", error)

@@ -105,7 +105,7 @@ class DnsLookups:
         """Return the records of type `kind` as text. The list is also empty if the lookup fails."""
         try:
             return [record.to_text() for record in await self._make_resolver().resolve(name, kind)]
-        except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer):
+        except dns.resolver.NXDOMAIN, dns.resolver.NoAnswer:
             return []
         except _ERRORS as error:
             log.info("dns_lookup_failed", name=name, kind=kind, reason=str(error))
@@ -126,7 +126,7 @@ async def _query_txt_values(address: str, name: str) -> list[bytes] | None:
     """Query the name server at `address` for TXT records. Return their values, or None if it does not respond."""
     try:
         found = await _make_resolver_at([(address, PORT)]).resolve(name, "TXT", lifetime=_QUERY_TIMEOUT_S)
-    except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer):
+    except dns.resolver.NXDOMAIN, dns.resolver.NoAnswer:
         return []
     except _ERRORS:
         return None

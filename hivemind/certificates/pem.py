@@ -134,7 +134,7 @@ def _parse_private_key(text: str, field: str) -> PrivateKey:
         raise Unusable(field, "the private key has a passphrase: remove it with `openssl pkey -in KEY -out NEW`")
     try:
         key = serialization.load_pem_private_key(block[0].encode(), password=None)
-    except (ValueError, TypeError, UnsupportedAlgorithm):
+    except ValueError, TypeError, UnsupportedAlgorithm:
         raise Unusable(field, "the private key is damaged") from None
     if not isinstance(key, PrivateKey):
         raise Unusable(field, "expected an RSA or EC key, which all browsers support")
@@ -181,7 +181,7 @@ def _is_root_certificate(certificate: x509.Certificate, certificates: Sequence[x
 def _has_signed(above: x509.Certificate, below: x509.Certificate) -> bool:
     try:
         below.verify_directly_issued_by(above)
-    except (InvalidSignature, ValueError, TypeError):
+    except InvalidSignature, ValueError, TypeError:
         return False
     return True
 

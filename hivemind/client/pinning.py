@@ -193,7 +193,7 @@ def _list_offered_cas(server: str) -> list[str]:
             try:
                 with context.wrap_socket(connection) as tls:
                     chain = _get_chain(tls)
-            except (ssl.SSLError, ConnectionError):
+            except ssl.SSLError, ConnectionError:
                 return []
     except (OSError, ValueError) as error:
         raise ServerUnreachable(f"{server}: {error}", refused=True) from error

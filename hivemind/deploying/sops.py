@@ -71,7 +71,7 @@ class SopsKeyring(Struct, frozen=True):
             raise InvalidInput(f"{path} is encrypted by SOPS, and {error}") from None
         except BadSecretFile as error:
             raise InvalidInput(f"{_FILE_VARIABLE}: {error}") from None
-        except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
+        except ValueError, TypeError, KeyError, AttributeError, RecursionError:
             raise InvalidInput(f"{path} is encrypted by SOPS, and damaged: try `sops decrypt` on it") from None
 
     def _decrypt_if_encrypted(self, path: Path, data: bytes) -> bytes:

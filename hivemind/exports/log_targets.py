@@ -130,7 +130,7 @@ class LokiTarget:
         for number, stream in enumerate(streams):
             try:
                 count += (await self._push([stream])).count
-            except (TargetAway, TargetRefuses):
+            except TargetAway, TargetRefuses:
                 # Do not retry the batch, which could hit a rate limit here every time. Count unconfirmed lines as lost.
                 return count + sum(len(each.values) for each in streams[number:])
         return count

@@ -84,7 +84,7 @@ def parse_otlp_rejected_items(answer: httpx2.Response) -> RejectedItems:
     try:
         partial = protobuf.decode_fields(protobuf.decode_fields(answer.content)[1])
         count, reason = int(partial[1]), str(partial.get(2, b""), "utf-8", "replace")
-    except (LookupError, TypeError, ValueError):
+    except LookupError, TypeError, ValueError:
         return RejectedItems()
     return (
         RejectedItems(count, f"{answer.url} refuses {count} items: {shorten_to_one_line(reason)}")
@@ -131,14 +131,14 @@ def _extract_error_message(answer: httpx2.Response) -> str:
     if kind == PROTOBUF:
         try:
             return shorten_to_one_line(str(protobuf.decode_fields(body).get(2, b""), "utf-8", "replace"))
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             pass  # A proxy may send plain text with the request's content type.
     text = body.decode("utf-8", "replace")
     if kind == "text/html" and (title := re.search("<title>([^<]*)", text, re.IGNORECASE)):
         return shorten_to_one_line(title[1])
     try:
         found = msgspec.json.decode(text)
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         return shorten_to_one_line(text)
     for key in ("error", "reason", "message"):
         if isinstance(found, dict):

@@ -130,7 +130,7 @@ def _describe_port_owner(bind: str, port: int, protocol: str) -> str:
                 return (
                     f", by {doctor_findings.describe_process(process.name(), process.cmdline())} (pid {connection.pid})"
                 )
-            except (psutil.NoSuchProcess, psutil.AccessDenied):
+            except psutil.NoSuchProcess, psutil.AccessDenied:
                 return ""
     return ""
 
@@ -169,7 +169,7 @@ async def _check_engine(config: DaemonConfig) -> tuple[list[Finding], str]:
 def _has_docker_nofile_ulimit() -> bool:
     try:
         return "nofile" in json.loads(_DOCKER_SETTINGS.read_bytes())["default-ulimits"]
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         return False
 
 
@@ -264,7 +264,7 @@ def _measure_clock_offset_s(host: str, config: DaemonConfig) -> float | None:
         connection.request("HEAD", "/")
         date = connection.getresponse().getheader("Date")
         return None if date is None else time.time() - parsedate_to_datetime(date).timestamp()
-    except (OSError, HTTPException, ValueError):
+    except OSError, HTTPException, ValueError:
         return None
     finally:
         connection.close()

@@ -29,6 +29,6 @@ def _find_keepalived_folder(data_dir: Path) -> MemoryFolder | None:
     """Return keepalived's folder, or None if `data_dir` has no node that this user can read."""
     try:
         identity = Identity.load(data_dir)
-    except (IdentityMissing, IdentityBroken):
+    except IdentityMissing, IdentityBroken:
         return None
     return get_address_state_folder(identity.cluster_id, identity.node_id)

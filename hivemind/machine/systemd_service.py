@@ -129,7 +129,7 @@ def _find_data_dir(unit_text: str) -> Path:
     try:
         config = None if found is None else Path(shlex.split(found[1])[0].replace("%%", "%").replace("$$", "$"))
         return load({}, {}, config).data_dir
-    except (ConfigError, ValueError):
+    except ConfigError, ValueError:
         return default_data_dir()
 
 

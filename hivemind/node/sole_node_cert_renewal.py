@@ -19,7 +19,7 @@ def renew_certificate_if_expired(data_dir: Path, now_s: float) -> None:
     """
     try:
         identity = Identity.load(data_dir)
-    except (IdentityBroken, IdentityMissing):
+    except IdentityBroken, IdentityMissing:
         return
     if not identity.expired(now_s) or any(name != identity.node_id for name, _, _ in known_peers.load(data_dir)):
         return

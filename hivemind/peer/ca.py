@@ -105,7 +105,7 @@ class ClusterCA:
         for member_key in member_keys:
             try:
                 key_pem = SecretBox(member_key).decrypt(sealed_key)
-            except (CryptoError, ValueError):
+            except CryptoError, ValueError:
                 continue
             return cls.load(certificate_pem, key_pem.decode())
         raise CertificateInvalid("the CA key cannot be opened with this member key")

@@ -77,7 +77,7 @@ async def _drain_before_close(stream: trio.SocketStream) -> None:
     with trio.move_on_after(_ALERT_LINGER_S):
         try:
             await half_close_and_drain(stream)
-        except (trio.BrokenResourceError, trio.ClosedResourceError):
+        except trio.BrokenResourceError, trio.ClosedResourceError:
             return
 
 

@@ -130,7 +130,7 @@ def _has_steps_to_show(connection: OutputConnection, stack: str, number: int) ->
         return False
     try:
         return "steps" in connection.ask(lambda client: client.get(make_deploys_api_path(stack, number)))
-    except (ApiError, ServerUnreachable):
+    except ApiError, ServerUnreachable:
         # The watch waits out an outage, and reports any other error.
         return False
 

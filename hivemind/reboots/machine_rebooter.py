@@ -57,7 +57,7 @@ def read_boot_id() -> str:
     kernel = Path("/proc/sys/kernel/random/boot_id").read_text().strip()
     try:
         fields = Path("/proc/1/stat").read_text().rpartition(")")[2].split()
-    except (FileNotFoundError, PermissionError):
+    except FileNotFoundError, PermissionError:
         return kernel  # /proc is mounted with hidepid.
     return f"{kernel}/{fields[19]}"
 

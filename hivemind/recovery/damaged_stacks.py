@@ -48,6 +48,6 @@ async def _is_restorable(repository: Repository, point: RecoveryPoint, *, salvag
         if not salvages:
             await repository.check_point(point)
         decode_contents(await repository.read_contents(point, salvages=salvages))
-    except (RepositoryDamaged, msgspec.MsgspecError):
+    except RepositoryDamaged, msgspec.MsgspecError:
         return False
     return True

@@ -138,7 +138,7 @@ def _has_value_at_keys(value: Any, *keys: Any) -> bool:
     """Return whether ``index`` would find a value for these keys."""
     try:
         return not _is_missing(_go_index(value, *keys))
-    except (ValueError, TemplateExecutionError):
+    except ValueError, TemplateExecutionError:
         return False
 
 

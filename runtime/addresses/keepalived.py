@@ -89,7 +89,7 @@ class Keepalived:
         """
         try:
             pid = int(pid_file.read_text())
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return None
         return pid if self._has_own_config(pid) else None
 

@@ -45,7 +45,7 @@ def _has_mount_source_moved(mount: Mount, root: Path) -> bool:
         return False
     try:
         return not os.path.samestat(mounted, os.stat(mount.source))
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return True
     except PermissionError:
         return False

@@ -113,7 +113,7 @@ class _ArchiveVerifier:
         for entry in (each for each in catalog.damaged if each.history in own and not _is_gap(each)):
             try:
                 await self._read(catalog, entry)
-            except (StoreError, VolumeError):
+            except StoreError, VolumeError:
                 continue  # The object keeps its marker, and was reported earlier.
             self._done.add(entry)
             repaired.append(DamageMarker(entry))

@@ -34,7 +34,7 @@ def explain_data_outside_volume(seen: Path, volume: Path, directory: str) -> str
             file_access.open_directory(volume, file_access.split_path(directory)) as stored,
         ):
             return _compare_directories(own, stored, []) if os.path.sameopenfile(own, stored) else elsewhere
-    except (PathMissing, PathRefused):
+    except PathMissing, PathRefused:
         return elsewhere
 
 

@@ -72,7 +72,7 @@ class Cgroups:
         """Return the group's limit in bytes or processes, or None if it is unlimited or does not exist."""
         try:
             limit = int(self._limit_file(controller, group).read_text())
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return None
         return limit if limit < _UNLIMITED else None
 

@@ -36,6 +36,6 @@ def find_image_storage_directory(
 def _read_containerd_root(config: Path) -> Path | None:
     try:
         root = tomllib.loads(config.read_text()).get("root")
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     return Path(root) if isinstance(root, str) and root else None

@@ -142,7 +142,7 @@ class RegistryClient:
     ) -> None:
         try:
             url = httpx2.URL(f"https://{get_registry_api_host(host)}/v2/")
-        except (httpx2.InvalidURL, UnicodeError):
+        except httpx2.InvalidURL, UnicodeError:
             raise RegistryError(f"has no valid host: {host!r}") from None
         self._is_plain = is_plain
         self._url = httpx2.URL(f"http://{host}/v2/") if is_plain or (is_plain is None and _is_loopback(url)) else url

@@ -105,7 +105,7 @@ class ProbeRunner:
             result = await self._engine.exec(target.engine_id, command, timeout_s=timeout_s)
         except TimeoutError:
             return ProbeResult(f"not finished within {timeout_s:g} s")
-        except (ContainerNotRunning, ContainerNotFound, EngineUnavailable):
+        except ContainerNotRunning, ContainerNotFound, EngineUnavailable:
             return None
         except EngineError as error:
             return ProbeResult(_mask_secrets(str(error).encode(), secrets).decode())

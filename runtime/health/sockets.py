@@ -37,7 +37,7 @@ def inspect_sockets(container: ContainerState) -> SocketSnapshot | None:
             if address != _DOCKER_DNS and (inodes is None or inode in inodes)
         )
         return SocketSnapshot(listeners, _sum_cpu_s(processes))
-    except (psutil.Error, OSError):
+    except psutil.Error, OSError:
         # The container has just ended, or its processes are another user's.
         return None
 
@@ -61,7 +61,7 @@ def list_reachable_sockets(container: ContainerState) -> frozenset[ListeningSock
             # UDP clients, such as those of DNS and StatsD, look like servers otherwise.
             if protocol == "tcp" or port < FIRST_EPHEMERAL_PORT
         )
-    except (psutil.Error, OSError):
+    except psutil.Error, OSError:
         # The container has just ended, or its processes are another user's.
         return None
 

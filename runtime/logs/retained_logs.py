@@ -236,7 +236,7 @@ def _build_index_entry(folder: Path, kept: _LogMetadata | None = None) -> _Index
     if kept is None:
         try:
             kept = msgspec.json.decode((folder / _METADATA_FILE).read_bytes(), type=_LogMetadata)
-        except (OSError, msgspec.DecodeError):
+        except OSError, msgspec.DecodeError:
             kept = _LogMetadata(former=None, failed=True)
     size = sum(status.st_size for _, status in read_entries(folder.iterdir(), Path.stat))
     return _IndexEntry(former=kept.former, failed=kept.failed, written_s=folder.stat().st_mtime, size_bytes=size)

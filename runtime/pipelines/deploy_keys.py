@@ -146,7 +146,7 @@ class DeployKey:
         try:
             key = load(self._private_key.encode(), None)
             public = key.public_key().public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH).decode()
-        except (ValueError, TypeError, UnsupportedAlgorithm):
+        except ValueError, TypeError, UnsupportedAlgorithm:
             return "repository_secret: expected a private SSH key without a passphrase"
         return f"the server refuses the key in repository_secret; add it to the repository's deploy keys: {public}"
 

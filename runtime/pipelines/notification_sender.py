@@ -131,6 +131,6 @@ def _compute_retry_delay_s(answer: httpx2.Response) -> float:
             # Use the server's clock, which may differ from this node's.
             now_s = parsedate_to_datetime(answer.headers["date"]).timestamp()
             return max(1.0, int(answer.headers["x-ratelimit-reset"]) - now_s + 1)
-        except (KeyError, ValueError, OverflowError):
+        except KeyError, ValueError, OverflowError:
             return _RATE_LIMIT_PAUSE_S
     return _RATE_LIMIT_PAUSE_S if "rate limit" in answer.text.lower() else 0.0

@@ -87,7 +87,7 @@ class AccessLog:
                 continue
             try:
                 request = _to_handled_request(msgspec.json.decode(line, type=_AccessLogLine))
-            except (msgspec.DecodeError, UnicodeDecodeError):
+            except msgspec.DecodeError, UnicodeDecodeError:
                 continue  # The line is truncated.
             if request.ended_at_s <= query.since_s:
                 break

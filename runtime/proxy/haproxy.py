@@ -144,7 +144,7 @@ class Haproxy:
             pid = int(self.pid_file.read_text())
             name, state = _NAME_AND_STATE.findall(Path(f"/proc/{pid}/stat").read_text())[0]
             arguments = Path(f"/proc/{pid}/cmdline").read_bytes()
-        except (OSError, ValueError, IndexError):
+        except OSError, ValueError, IndexError:
             return None
         # A process has no arguments during `exec`, which the master calls at each reload.
         is_own = not arguments or os.fsencode(self.config_path) in arguments

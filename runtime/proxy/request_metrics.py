@@ -224,7 +224,7 @@ def parse_stats(answer: str) -> _WorkerCounters | None:
                 *answers, response_ms, received, sent = [int(text or 0) for text in texts]
                 row = by_texts[texts] = _Counters(tuple(answers), response_ms / 1000, received, sent)
             rows[key] = row
-    except (ValueError, IndexError):
+    except ValueError, IndexError:
         return None
     for target, _ in [key for key in rows if key[1] == request_holding.SERVER]:
         # A resent request is counted again by the worker that receives it.

@@ -99,5 +99,5 @@ def parse_image_config(data: bytes) -> ImageConfig:
     """Parse an image configuration, returning an empty one if `data` is malformed."""
     try:
         return msgspec.json.decode(data, type=ImageConfig)
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+    except msgspec.MsgspecError, UnicodeDecodeError, RecursionError:
         return ImageConfig()

@@ -39,7 +39,7 @@ class PeerBlobServer:
         try:
             with self._content.blobs.path(digest).open("rb") as file:
                 data = file.read(SMALL_BYTES + 1)
-        except (BlobError, OSError):
+        except BlobError, OSError:
             # The caller then opens a stream, which reports what is wrong.
             return SmallBlob(None)
         return SmallBlob(data if len(data) <= SMALL_BYTES else None)
@@ -49,7 +49,7 @@ class PeerBlobServer:
         request = msgspec.convert(body, ReadRequest)
         try:
             file = await trio.to_thread.run_sync(self._content.blobs.path(request.digest).open, "rb")
-        except (BlobError, FileNotFoundError):
+        except BlobError, FileNotFoundError:
             return
         with file, suppress(PeerError):
             await stream.send(file.seek(0, 2).to_bytes(SIZE_BYTES, "big"))

@@ -55,7 +55,7 @@ class PackageListCache:
                 packed = path.read_bytes()
                 os.utime(path)
                 return msgspec.msgpack.decode(zlib.decompress(packed), type=PackageList)
-            except (FileNotFoundError, zlib.error, msgspec.MsgspecError):
+            except FileNotFoundError, zlib.error, msgspec.MsgspecError:
                 return None
 
         return await trio.to_thread.run_sync(read)

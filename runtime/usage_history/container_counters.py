@@ -83,7 +83,7 @@ class UsageReader:
                     found[engine_id] = ContainerUsage(cpu_s=cpu_s, memory_bytes=memory_bytes)
                 if place.group is None or not place.group.memory:
                     by_processes[engine_id] = pid
-            except (OSError, ValueError):
+            except OSError, ValueError:
                 del known[engine_id]  # it has ended
         self._known = known
         if by_processes:
@@ -98,7 +98,7 @@ class UsageReader:
         network = _read_network_namespace(process)
         try:
             group = _locate_cgroup_files(process, engine_id, self._groups)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             group = None
         return _UsageFiles(pid, group, "" if network in ("", own_network) else str(process / "net"))
 
@@ -162,7 +162,7 @@ def _add_network_usage(used: ContainerUsage, folder: str) -> ContainerUsage:
     try:
         received, sent = read_traffic_bytes(folder)
         connections = _parse_accepted_connections(_read_kernel_file(f"{folder}/snmp"))
-    except (OSError, ValueError, IndexError):
+    except OSError, ValueError, IndexError:
         return used
     return replace(used, received_bytes=received, sent_bytes=sent, connections=connections)
 

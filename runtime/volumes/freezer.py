@@ -45,7 +45,7 @@ def find_freezer_files(containers: Sequence[ContainerState], engine_names: Colle
 def _find_freezer_file(container: ContainerState) -> Path | None:
     try:
         lines = Path(f"/proc/{container.pid}/cgroup").read_text().splitlines()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return None
     for line in lines:
         _, controllers, group = line.split(":", 2)

@@ -58,7 +58,7 @@ class ApiClient:
             response = self._connection.getresponse()
             content = response.read()
             self._answered_at_s = time.monotonic()
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             self._connection.close()
             raise
         if response.status >= 400:
@@ -151,7 +151,7 @@ class HivemindNodes:
 def _ready_nodes(client: ApiClient) -> set[str]:
     try:
         headers, data = client.answer("GET", "/api/nodes")
-    except (OSError, http.client.HTTPException, ApiRefused):
+    except OSError, http.client.HTTPException, ApiRefused:
         return set()
     if not headers.get("X-Hivemind-Leader"):
         return set()

@@ -92,7 +92,7 @@ def answers(port: int) -> bool:
         try:
             client.send(query.to_wire())
             return len(dns.message.from_wire(client.recv(4096)).answer[0]) == REPLICAS
-        except (OSError, IndexError):
+        except OSError, IndexError:
             return False
 
 

@@ -105,7 +105,7 @@ class Client:
             connection.request("GET", path, headers={"Host": host, **login})
             answer = self.last = connection.getresponse()
             answer.read()
-        except (ssl.SSLError, ConnectionResetError, BrokenPipeError):
+        except ssl.SSLError, ConnectionResetError, BrokenPipeError:
             connection.close()
             if is_new:
                 self.refused.add(host)

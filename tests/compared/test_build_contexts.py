@@ -108,7 +108,7 @@ def pack_folder(folder: Path, dockerfile: str) -> Entries | None:
     pieces: list[bytes] = []
     try:
         call_unprivileged(lambda: read_build_context(folder, dockerfile).write(pieces.append))
-    except (InvalidInput, PermissionError):
+    except InvalidInput, PermissionError:
         return None
     return list_entries(b"".join(pieces))
 

@@ -148,7 +148,7 @@ def deploy(document):
     try:
         answer = read_project("shop", ComposeFiles(file=json.dumps(document)))
         wanted = translate_project(msgspec.convert(answer.compose, ComposeProject, strict=False), "shop")
-    except (InvalidRequest, msgspec.ValidationError):
+    except InvalidRequest, msgspec.ValidationError:
         return None
     return None if wanted.refusals else (wanted, answer.warnings)
 

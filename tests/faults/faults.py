@@ -84,7 +84,7 @@ async def transfer(cluster: LogCluster, rng: random.Random) -> None:
     for _ in range(3):
         try:
             await cluster.ask(await cluster.leader(), "transfer")
-        except (Refused, Unknown):
+        except Refused, Unknown:
             await trio.sleep(0.2)
 
 
@@ -93,7 +93,7 @@ async def change_voters(cluster: LogCluster, rng: random.Random) -> None:
     name = rng.choice(cluster.names)
     try:
         await cluster.ask(await cluster.leader(), "remove_voter", name)
-    except (Refused, Unknown):
+    except Refused, Unknown:
         return
     if rng.random() < 0.5:
         await _restart(cluster, [await cluster.leader()], rng.uniform(0, 1))

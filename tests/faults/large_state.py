@@ -121,7 +121,7 @@ async def catch_up(cluster: LogCluster, away: int) -> None:
             try:
                 if (await cluster.ask(name, "status", timeout_s=2))["applied"] >= index:
                     break
-            except (Refused, Unknown):
+            except Refused, Unknown:
                 pass
             await trio.sleep(0.05)
     status = await cluster.ask(name, "status")

@@ -164,7 +164,7 @@ class LogCluster:
                         return
                     if await self.ask(leader, "caught_up", name):
                         await self.ask(leader, "add_voter", name)
-                except (Refused, Unknown):
+                except Refused, Unknown:
                     pass
                 await trio.sleep(0.05)
 

@@ -151,7 +151,7 @@ class LogNode:
                     for request in unpacker:
                         nursery.start_soon(answer, request)
                 nursery.cancel_scope.cancel()
-        except* (trio.BrokenResourceError, trio.ClosedResourceError):
+        except* trio.BrokenResourceError, trio.ClosedResourceError:
             pass
 
     async def _handle(self, operation: str, *arguments: Any) -> tuple[str, Any]:

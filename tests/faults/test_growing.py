@@ -31,7 +31,7 @@ class GrowingCluster(LogCluster):
             while name in (await self.ask(leader := await self.leader(), "status"))["voters"]:
                 try:
                     await self.ask(leader, "remove_voter", name)
-                except (Refused, Unknown):
+                except Refused, Unknown:
                     await trio.sleep(0.05)
         await trio.to_thread.run_sync(self[name].terminate)
 

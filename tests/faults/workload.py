@@ -83,7 +83,7 @@ class Workload:
             for name in self.cluster.names:
                 try:
                     await self.cluster.ask(name, "add_key", key)
-                except (Refused, Unknown):
+                except Refused, Unknown:
                     continue
                 return
             await trio.sleep(0.1)
@@ -108,7 +108,7 @@ class Workload:
         began_s = trio.current_time()
         try:
             value = await client("read", key)
-        except (Refused, Unknown):
+        except Refused, Unknown:
             return False
         self.history.add(key, Operation("read", value, began_s, trio.current_time(), node))
         self.account.reads += 1

@@ -139,7 +139,7 @@ class Host:
         """The pid on this machine of the host's init process; None while the host is off."""
         try:
             first = int(self._first_pid_file.read_text())
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return None
         return first_child(first)
 

@@ -112,6 +112,6 @@ async def _http_get(host: str, port: int) -> bytes:
             await stream.send_all(b"GET / HTTP/1.0\r\n\r\n")
             async for data in stream:
                 answer += data
-    except (OSError, trio.BrokenResourceError):
+    except OSError, trio.BrokenResourceError:
         await trio.sleep(0.1)
     return answer

@@ -46,5 +46,5 @@ def _terminate_workers() -> None:
         try:
             if os.getpgid(child.pid) == os.getpgrp():
                 child.terminate()
-        except (ProcessLookupError, psutil.NoSuchProcess):
+        except ProcessLookupError, psutil.NoSuchProcess:
             continue

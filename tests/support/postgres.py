@@ -116,7 +116,7 @@ class Inserts:
                     connection = Connection(*self._address)
                     connection.query("CREATE TABLE IF NOT EXISTS numbers (n int PRIMARY KEY)")
                 connection.query(f"INSERT INTO numbers VALUES ({number})")
-            except (OSError, Refused):
+            except OSError, Refused:
                 # The outcome of this insert is unknown, so the number is not recorded.
                 if connection is not None:
                     connection.close()

@@ -141,7 +141,7 @@ class Daemon:
             try:
                 record = json.loads(line)
                 event = record["event"]
-            except (ValueError, TypeError, KeyError):
+            except ValueError, TypeError, KeyError:
                 plain.append(line)
                 continue
             if trace := record.get("exception"):

@@ -170,7 +170,7 @@ class Sweep:
             case = Case(operation, write, body, parts, f"{operation} {list(write.variables)} {field} = {shown}")
             try:
                 answer = self._send(case)
-            except (httpx2.LocalProtocolError, httpx2.InvalidURL, UnicodeEncodeError):
+            except httpx2.LocalProtocolError, httpx2.InvalidURL, UnicodeEncodeError:
                 continue  # HTTP cannot carry this value in a path or a header.
             self._swept.add((operation, re.sub(r"odd\d+", "", str(field))))
             self.counts["accepted" if answer.is_success else "refused"] += 1

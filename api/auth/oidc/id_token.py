@@ -75,7 +75,7 @@ def _load_candidate_keys(keys: Sequence[Mapping[str, Any]], key_id: str | None, 
         if key_id in (None, key.get("kid")) and key.get("use", "sig") == "sig" and key.get("alg") in (None, algorithm):
             try:
                 yield jwt.PyJWK(dict(key), algorithm)
-            except (jwt.PyJWTError, TypeError, ValueError):
+            except jwt.PyJWTError, TypeError, ValueError:
                 continue
 
 

@@ -234,7 +234,7 @@ async def _split_stages(call: Call, plan: DeployPlan) -> tuple[list[PlannedChang
     early = await trio.to_thread.run_sync(plan.replan, first.wanted)
     try:
         await dry_run_plan(call, early)
-    except* (Conflict, InvalidRequest, PermissionDenied):
+    except* Conflict, InvalidRequest, PermissionDenied:
         # The old and new objects cannot coexist, for example because of a quota, so deploy in one stage.
         first = None
     return (plan.changes if first is None else early), first

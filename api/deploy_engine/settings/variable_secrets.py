@@ -68,7 +68,7 @@ def resolve_secret_variables(
     if settings.variables_secret is not None:
         try:
             shared = parse_env_variables(read("variables_secret", settings.variables_secret))
-        except (ComposeError, TooLarge):
+        except ComposeError, TooLarge:
             # The parser's message may quote the secret.
             unreadable["variables_secret"] = (
                 f"expected lines such as NAME=value in secret {settings.variables_secret!r}"

@@ -179,7 +179,7 @@ def adapt_env_file(folder: BoundedProjectFolder, settings: StackBuild, data: byt
         return data
     try:
         framework = generate_project(folder, BaseImages(), settings=settings).recipe.framework
-    except (DetectionError, OSError):
+    except DetectionError, OSError:
         return data  # The generation that follows reports it.
     if framework == "Symfony" and not is_encrypted:
         return b""

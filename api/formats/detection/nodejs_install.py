@@ -315,7 +315,7 @@ def _choose_node_version(folder: BoundedProjectFolder, package: PackageJson, dep
     text = "*" if text == "system" else text
     try:
         wanted = semantic_version.NpmSpec(" ".join(re.sub(r"([<>=^~])\s*v?", r"\1", text).split()))
-    except (ValueError, AttributeError):
+    except ValueError, AttributeError:
         raise DetectionError(f"{place}: expected a Node version such as 24 or >=22, got {text!r}") from None
     # The tag of a major or minor version means its newest release.
     minors = re.findall(r"(?<![0-9.])[0-9]{1,3}\.[0-9]+", text)

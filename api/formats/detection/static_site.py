@@ -64,7 +64,7 @@ def is_collection_of_pages(folder: BoundedProjectFolder) -> bool:
         if len(list(islice(_list_pages(folder, "."), 2))) < 2:
             return False
         names, is_complete = list_site_files(folder, ".")
-    except (DetectionError, OSError):
+    except DetectionError, OSError:
         # CLI commands run this check on any working directory. An unreadable directory does not count as a site.
         return False
     return is_complete and all(map(_SITE_FILE.search, names))

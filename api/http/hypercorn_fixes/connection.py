@@ -101,7 +101,7 @@ class Connection:
     async def run(self) -> None:
         try:
             await self._serve_connection()
-        except (OSError, trio.BrokenResourceError, trio.ClosedResourceError, trio.TooSlowError):
+        except OSError, trio.BrokenResourceError, trio.ClosedResourceError, trio.TooSlowError:
             return
         finally:
             self._socket.close()
@@ -187,7 +187,7 @@ class Connection:
         """Return the next bytes from the client, or b"" at the end of the stream."""
         try:
             return bytes(await self._stream.receive_some(RECEIVE_BYTES))
-        except (trio.BrokenResourceError, trio.ClosedResourceError):
+        except trio.BrokenResourceError, trio.ClosedResourceError:
             return b""
 
     async def _send(self, event: Event) -> None:
@@ -217,7 +217,7 @@ class Connection:
                     scope.deadline = trio.current_time() + self._limits.send_timeout_s
                     try:
                         await self._stream.send_all(memoryview(data)[start : start + SEND_BYTES])
-                    except (trio.BrokenResourceError, trio.ClosedResourceError, trio.BusyResourceError, OSError):
+                    except trio.BrokenResourceError, trio.ClosedResourceError, trio.BusyResourceError, OSError:
                         # The stream is busy only while `_close_sending_side`, which takes no lock, closes it.
                         break
                 else:
@@ -244,5 +244,5 @@ class Connection:
                     await self._stream.aclose()
                 else:
                     await self._stream.send_eof()
-            except (trio.BrokenResourceError, trio.ClosedResourceError, trio.BusyResourceError, OSError):
+            except trio.BrokenResourceError, trio.ClosedResourceError, trio.BusyResourceError, OSError:
                 self.abort()

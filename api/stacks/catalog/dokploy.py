@@ -303,7 +303,7 @@ class _VariableSubstitutor:
         )
         try:
             claims = msgspec.json.decode(text, type=dict[str, Any])
-        except (msgspec.DecodeError, RecursionError):
+        except msgspec.DecodeError, RecursionError:
             claims = {}  # As Dokploy does.
         now_s = int(self._values.now_s)
         usual = {"iss": "dokploy", "iat": now_s, "exp": now_s + CENTURY_S}
@@ -314,5 +314,5 @@ def _parse_time(text: str) -> int:
     try:
         time = datetime.fromisoformat(text)
         return int((time if time.tzinfo else time.replace(tzinfo=UTC)).timestamp())
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise BrokenTemplate(f"{SETTINGS}: expected a time such as 2030-01-01T00:00:00Z, got {text!r}") from None

@@ -129,7 +129,7 @@ def load_install_record(call: Call, stack: str) -> InstallRecord | None:
     try:
         reader = zstandard.ZstdDecompressor().stream_reader(value)
         return msgspec.msgpack.decode(reader.read(64 * MAX_BYTES), type=InstallRecord)
-    except (zstandard.ZstdError, msgspec.DecodeError):
+    except zstandard.ZstdError, msgspec.DecodeError:
         raise Conflict(
             f"secret {stack}/{TEMPLATE_SECRET} is not the record of a template: delete it, or choose another name"
         ) from None

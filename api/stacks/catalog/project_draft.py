@@ -97,7 +97,7 @@ class ProjectDraft:
         """Interpolate the variables in a string from the compose file."""
         try:
             return interpolate(text, self.variables, allowance=self._allowance)
-        except (ComposeError, TooLarge):
+        except ComposeError, TooLarge:
             return text  # The loader reports the error later, with its location.
 
     def get_list_field_of_service(self, service: str, key: str) -> list[Any]:

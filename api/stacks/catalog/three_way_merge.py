@@ -89,7 +89,7 @@ def _find_duplicate_key_lines(text: str) -> Iterator[int]:
     """Yield the zero-based line numbers of keys that occur more than once in their mapping."""
     try:
         nodes = list(bounded_yaml.compose_all(text, ExpansionBudget()))
-    except (yaml.YAMLError, TooLarge, bounded_yaml.MisleadingSpace):
+    except yaml.YAMLError, TooLarge, bounded_yaml.MisleadingSpace:
         return  # The loader reads the merged file next, and reports the error.
     while nodes:
         node = nodes.pop()

@@ -79,7 +79,7 @@ def choose_deploy_method(
         if detected == method or not is_deployable_as(folder, detected, files):
             return kept
         name = find_format_marker_file(folder, detected, files)
-    except (DetectionError, OSError):
+    except DetectionError, OSError:
         # The deploy reads the same files, and reports the error with its field.
         return kept
     stack = pipeline.namespace if pipeline.preview_of is None else pipeline.preview_of.stack

@@ -35,7 +35,7 @@ def load_secret_variables(call: Call, stack: str) -> dict[str, str]:
     """
     try:
         return parse_env_variables((open_secret(call, stack, VARIABLES_SECRET) or b"").decode("utf-8-sig"))
-    except (ComposeError, TooLarge, UnicodeDecodeError):
+    except ComposeError, TooLarge, UnicodeDecodeError:
         raise Conflict(f"expected lines such as NAME=value in secret {stack}/{VARIABLES_SECRET}") from None
 
 

@@ -157,5 +157,5 @@ def _parse_jws_header(body: bytes) -> _JwsHeader:
     try:
         header = base64.urlsafe_b64decode(msgspec.json.decode(body, type=_JwsEnvelope).protected + "==")
         return msgspec.json.decode(header, type=_JwsHeader)
-    except (ValueError, msgspec.MsgspecError):
+    except ValueError, msgspec.MsgspecError:
         return _JwsHeader()

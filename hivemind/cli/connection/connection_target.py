@@ -134,7 +134,7 @@ def _load_contexts() -> list[Context]:
     """Return the saved contexts, the current one first."""
     try:
         saved = contexts.load_contexts()
-    except (PermissionError, NotADirectoryError):
+    except PermissionError, NotADirectoryError:
         # A service account may have no home directory.
         return []
     return [each for name, each in sorted(saved.contexts.items(), key=lambda item: item[0] != saved.current)]
@@ -176,7 +176,7 @@ def _is_loopback(server: str) -> bool:
         from ipaddress import ip_address
 
         return ip_address(host).is_loopback
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return host == "localhost"
 
 

@@ -23,7 +23,7 @@ class TrailingCommand(click.Command):
         target, *rest = words
         try:
             after, command = self._split(ctx, rest)
-        except (click.NoSuchOption, click.BadOptionUsage):
+        except click.NoSuchOption, click.BadOptionUsage:
             if self.takes_flags_after_target(ctx, before, None, is_delimited=False):
                 raise
             return super().parse_args(ctx, args)

@@ -37,5 +37,5 @@ class AsyncItems[Item]:
         try:
             async for _ in self._items:
                 continue
-        except (httpx2.TransportError, httpx2.StreamError):
+        except httpx2.TransportError, httpx2.StreamError:
             return

@@ -38,5 +38,5 @@ class SyncItems[Item]:
         try:
             for _ in self._items:
                 continue
-        except (httpx2.TransportError, httpx2.StreamError):
+        except httpx2.TransportError, httpx2.StreamError:
             return

@@ -81,7 +81,7 @@ def _parse_conditions(words: Sequence[str]) -> Iterator[Condition]:
             continue
         try:
             yield _parse_condition(option, arguments, is_negated=start > 0 and words[start - 1] == "!")
-        except (ValueError, IndexError):
+        except ValueError, IndexError:
             yield UnknownCondition(f"`{' '.join([option, *arguments])}`")
 
 

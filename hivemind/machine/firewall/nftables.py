@@ -130,7 +130,7 @@ def _parse_match(match: Mapping[str, Any], sets: _Sets) -> Iterator[Condition]:
             values = tuple(
                 value for each in _list_set_elements(match["right"], sets) for value in _parse_set_element(field, each)
             )
-        except (ValueError, TypeError, KeyError):
+        except ValueError, TypeError, KeyError:
             yield UnknownCondition(f"`{name}`")
         else:
             yield FieldMatch(field, values, operator == "!=")

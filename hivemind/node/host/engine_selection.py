@@ -141,7 +141,7 @@ async def _load_identity(data_dir: Path) -> Identity | None:
     """
     try:
         return await trio.to_thread.run_sync(Identity.load, data_dir)
-    except (IdentityMissing, IdentityBroken):
+    except IdentityMissing, IdentityBroken:
         return None
 
 

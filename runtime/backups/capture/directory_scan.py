@@ -120,7 +120,7 @@ class _DatabaseDetector:
             try:
                 with file_access.open_file(self.root, os.path.relpath(entry.path, self.root)) as file:
                     head = file.read(20)
-            except (PathMissing, PathRefused):
+            except PathMissing, PathRefused:
                 return False  # A container has replaced it meanwhile.
             if head.startswith(_SQLITE_MAGIC) or head[16:] == _BOLT_MAGIC:
                 return True

@@ -163,7 +163,7 @@ async def list_state_times_s(repository: Repository, incarnation: str, *, exact:
 async def _read_state_log_position(repository: Repository, incarnation: str, at_s: float) -> SavedStatePosition:
     try:
         _, image = await read_state(repository, incarnation, at_s)
-    except (RepositoryDamaged, UnknownFormat):
+    except RepositoryDamaged, UnknownFormat:
         return SavedStatePosition(at_s)
     return SavedStatePosition(at_s, image.index, {each.session: each.last_used_s for each in image.sessions})
 
@@ -179,7 +179,7 @@ async def read_incarnation(repository: Repository, incarnation: str, *, exact: b
     try:
         data = await open_state_folder(repository, incarnation).get(_LINEAGE, most_bytes=1 << 20)
         return Incarnation(msgspec.json.decode(data, type=ClusterLineage), times_s)
-    except (RepositoryDamaged, msgspec.MsgspecError):
+    except RepositoryDamaged, msgspec.MsgspecError:
         # The lineage object is only a shortcut that avoids this download.
         _, image = await read_state(repository, incarnation, times_s[0])
         assert image.state.cluster is not None

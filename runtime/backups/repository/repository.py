@@ -210,7 +210,7 @@ class Repository:
         wrapped, passkey = await key_file.wrap_key(self.key, passphrase), await hash_passphrase(passphrase)
         try:
             await key_file.read_key_file(self.location)
-        except (NoRepository, RepositoryDamaged, ObjectUnreadable):
+        except NoRepository, RepositoryDamaged, ObjectUnreadable:
             # If the key decrypts a manifest, this location is the right repository.
             if not (await self._list_points(None, None, reread=True)).points:
                 raise

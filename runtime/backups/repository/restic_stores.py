@@ -72,7 +72,7 @@ class ResticStores:
             stored = msgspec.json.decode(
                 await self._open_passphrase_hash_folder().get(_PASSKEY), type=_StoredPassphraseHash
             )
-        except (RepositoryDamaged, msgspec.DecodeError):
+        except RepositoryDamaged, msgspec.DecodeError:
             return None
         return stored.passkey if stored.checksum == (await key_file.read_key_file(self._location)).checksum else None
 

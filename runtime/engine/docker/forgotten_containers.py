@@ -58,7 +58,7 @@ def _list_container_groups(cgroups: Cgroups) -> Iterator[tuple[str, Path]]:
     for parent in _PARENT_GROUPS:
         try:
             groups = list(cgroups.folder("pids", parent).iterdir())
-        except (FileNotFoundError, PermissionError):
+        except FileNotFoundError, PermissionError:
             continue
         yield from ((match[1], group) for group in groups if (match := _CONTAINER_GROUP.match(group.name)))
 

@@ -159,7 +159,7 @@ class EngineImages:
             current = await self._look_up_in_registry(image, login)
             if current.digest not in present.digests:
                 await self._look_up_in_registry(pinned(repository(image), min(present.digests)), login)
-        except (ImageNotFound, RegistryRefused):
+        except ImageNotFound, RegistryRefused:
             return None
         return current
 

@@ -25,7 +25,7 @@ def parse_private_key(data: bytes) -> PrivateKey:
     try:
         load = serialization.load_ssh_private_key if b"OPENSSH" in data[:100] else serialization.load_pem_private_key
         key = load(data, None) if len(data) <= _MAX_RSA_BITS else None
-    except (ValueError, TypeError, UnsupportedAlgorithm):
+    except ValueError, TypeError, UnsupportedAlgorithm:
         key = None
     if not isinstance(key, PrivateKey) or (
         isinstance(key, ec.EllipticCurvePrivateKey) and key.curve.name not in _CURVE_HASHES

@@ -550,7 +550,7 @@ def _parse_signal(name: str) -> signals.Signals:
         if name.isdecimal():
             return signals.Signals(int(name))
         return signals.Signals["SIG" + name.upper().removeprefix("SIG")]
-    except (ValueError, KeyError):
+    except ValueError, KeyError:
         raise InvalidSpec(f"not a signal: {name!r}") from None
 
 

@@ -46,7 +46,7 @@ def measure_tree_usage(shim_pid: int) -> ProcessTreeUsage:
             io = process.io_counters()
             read_bytes += io.read_bytes
             write_bytes += io.write_bytes
-        except (psutil.NoSuchProcess, psutil.AccessDenied):
+        except psutil.NoSuchProcess, psutil.AccessDenied:
             continue
     return ProcessTreeUsage(time.monotonic(), cpu_s, memory_bytes, read_bytes, write_bytes)
 

@@ -25,7 +25,7 @@ class ProcessIdentity(Struct, frozen=True):
         """Return whether the process is still running. A zombie counts as exited."""
         try:
             stat = Path(f"/proc/{self.pid}/stat").read_bytes()
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             return False
         # Parse from the end of the command's name, which may contain any character. The state is field 3 of the whole
         # line, and the start time is field 22.

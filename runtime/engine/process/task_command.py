@@ -109,7 +109,7 @@ def resolve_user_ids(user: str) -> UserIds:
     try:
         entry = pwd.getpwuid(int(name)) if name.isdecimal() else pwd.getpwnam(name)
         uid, gid = entry.pw_uid, entry.pw_gid
-    except (KeyError, OverflowError):
+    except KeyError, OverflowError:
         if not name.isdecimal():
             raise InvalidSpec(f"no user {name!r} on this machine") from None
         uid = gid = int(name)

@@ -102,7 +102,7 @@ async def connect_to_standby(path: Path, *, kill_hanging: bool = True) -> Previo
             with trio.move_on_after(_GREETING_TIMEOUT_S):
                 greeting, sockets = await standby_link.receive_greeting(link)
                 return PreviousStandby(link.dup(), process, greeting, sockets)
-        except (FileNotFoundError, PermissionError, ConnectionError, EOFError, psutil.NoSuchProcess):
+        except FileNotFoundError, PermissionError, ConnectionError, EOFError, psutil.NoSuchProcess:
             return None
     if kill_hanging:
         log.warning("dns_standby_killed", pid=pid, reason="it does not respond")

@@ -47,7 +47,7 @@ async def receive_command(link: trio.SocketStream) -> tuple[bytes, bytes] | None
     try:
         order, length = _HEAD.unpack(await _receive_exactly(link, _HEAD.size))
         return order, await _receive_exactly(link, length)
-    except (EOFError, trio.BrokenResourceError):
+    except EOFError, trio.BrokenResourceError:
         return None
 
 

@@ -102,7 +102,7 @@ class UpstreamResolvers:
         async def ask(server: str, ended: trio.Event) -> None:
             try:
                 answer = await (self._query_over_tcp(server, query) if tcp else self._query_over_udp(server, query))
-            except (OSError, trio.BrokenResourceError, EOFError):
+            except OSError, trio.BrokenResourceError, EOFError:
                 # The server is unreachable or not listening.
                 return
             finally:

@@ -69,7 +69,7 @@ def encode_transaction(commands: Sequence[Command]) -> bytes | None:
                 size += len(change[2])
                 if size > _MAX_BYTES:
                     return None
-    except (_Unsupported, AttributeTooLong, KeyError, TypeError, ValueError):
+    except _Unsupported, AttributeTooLong, KeyError, TypeError, ValueError:
         return None
     if not changes:
         return None

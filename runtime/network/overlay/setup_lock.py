@@ -36,6 +36,6 @@ def is_held_by_old_daemon() -> bool:
             probe.sendto(b"?", socket.MSG_DONTWAIT, _NAME)
         except BlockingIOError:
             return True
-        except (ConnectionRefusedError, BrokenPipeError):
+        except ConnectionRefusedError, BrokenPipeError:
             return False
     return True

@@ -30,7 +30,7 @@ def load_or_create(folder: Path) -> TunnelKey:
     path = folder / FILE
     try:
         raw = base64.b64decode(path.read_text(), validate=True)
-    except (FileNotFoundError, binascii.Error, ValueError):
+    except FileNotFoundError, binascii.Error, ValueError:
         raw = b""
     if len(raw) == _KEY_BYTES:
         return _make_key_pair(raw)

@@ -32,7 +32,7 @@ def _fingerprint_path(root: Path, path: str) -> str:
                 return f"link {os.readlink(name, dir_fd=folder)!a}"
             with os.fdopen(open_regular_file(folder, name, path, os.O_RDONLY), "rb") as file:
                 return hashlib.file_digest(file, "sha256").hexdigest()
-    except (FileNotFoundError, PathMissing):
+    except FileNotFoundError, PathMissing:
         return ""
     except PathRefused:
         return "taken"

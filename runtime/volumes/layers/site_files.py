@@ -121,7 +121,7 @@ class SiteFileSaver:
                 await self._engine.stop(container.engine_id, grace_s=None)
             with provide_placeholders(site.delivered):
                 await self._save(container, site, copied)
-        except (EngineUnavailable, ContainerNotFound):
+        except EngineUnavailable, ContainerNotFound:
             raise
         except (EngineError, VolumeError, OSError) as error:
             self._unsaved.add(container.engine_id)
@@ -205,7 +205,7 @@ class SiteFileSaver:
             target = await self._engine.create_volume(engine_name, labels=own)
             try:
                 await site_archive.copy_into_volume(self._engine, engine_id, selection, target, self._own)
-            except (EngineError, VolumeError, OSError):
+            except EngineError, VolumeError, OSError:
                 await self._volumes.remove(engine_name)
                 raise
         finally:

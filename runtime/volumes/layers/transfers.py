@@ -101,7 +101,7 @@ class ContainerToVolumeCopier:
         for each in row.paths:
             try:
                 await self._copy_path_to_volume(row, each, engine_id)
-            except (VolumeBusy, EngineUnavailable, ContainerNotFound):
+            except VolumeBusy, EngineUnavailable, ContainerNotFound:
                 raise
             except (EngineError, VolumeError, OSError) as error:
                 name = strip_namespace(each.volume)
@@ -135,7 +135,7 @@ class ContainerToVolumeCopier:
             await self._fill_from_container(
                 row, item.path, engine_id, await self._volumes.create_empty_copy(name, spare, like=name)
             )
-        except (EngineError, VolumeError, OSError):
+        except EngineError, VolumeError, OSError:
             if await self._volumes.find_copy(spare) is not None:
                 await self._volumes.remove(spare)
             raise

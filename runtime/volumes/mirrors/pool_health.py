@@ -344,7 +344,7 @@ def _read_health_record(path: Path) -> _PoolHealthRecord:
     """
     try:
         return msgspec.json.decode(path.read_bytes(), type=_PoolHealthRecord)
-    except (OSError, msgspec.DecodeError):
+    except OSError, msgspec.DecodeError:
         return _PoolHealthRecord()
 
 

@@ -158,7 +158,7 @@ class ReplicationStream:
             try:
                 yield SocketWait(source, idle_s=_SLICE_S)
                 size = os.readv(source.fileno(), [frame[_LENGTH_BYTES:]])
-            except (BlockingIOError, trio.TooSlowError):
+            except BlockingIOError, trio.TooSlowError:
                 continue
             total, has_ended = total + size, not size
             if size:

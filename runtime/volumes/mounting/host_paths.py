@@ -107,7 +107,7 @@ def _map_path_existence(paths: list[str]) -> dict[str, bool]:
 def _exists(path: str) -> bool:
     try:
         os.stat(path)
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         return False  # ValueError: earlier versions have stored paths with NUL.
     except OSError:
         return True  # The engine may have the permission that the daemon lacks.

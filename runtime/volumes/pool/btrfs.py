@@ -131,7 +131,7 @@ def is_subvolume(path: Path) -> bool:
     """Return whether `path` exists and is a subvolume."""
     try:
         found = os.lstat(path)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return False
     return stat.S_ISDIR(found.st_mode) and found.st_ino == _SUBVOLUME_INODE and is_btrfs(path)
 

@@ -99,7 +99,7 @@ async def test_lost_messages_only_cause_delay(cluster):
         try:
             await leader.propose(b"%d" % number, timeout_s=3)
             done.append(b"%d" % number)
-        except (OutcomeUnknown, NotLeader):
+        except OutcomeUnknown, NotLeader:
             leader = await cluster.leader()
     cluster.network.drop = lambda source, target, body: False
     await cluster.leader()

@@ -233,7 +233,7 @@ async def test_errors_after_a_mail_was_accepted_are_ignored() -> None:
 def _is_parsed(address: str) -> bool:
     try:
         EmailMessage()["To"] = address
-    except (ValueError, AttributeError, IndexError):
+    except ValueError, AttributeError, IndexError:
         return False
     return True
 

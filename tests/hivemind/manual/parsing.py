@@ -42,7 +42,7 @@ def parse(words: Sequence[str]) -> None:
 def find_usage_error(words: Sequence[str]) -> str | None:
     try:
         parse(words)
-    except (click.exceptions.Exit, click.exceptions.NoArgsIsHelpError):
+    except click.exceptions.Exit, click.exceptions.NoArgsIsHelpError:
         return None
     except click.UsageError as error:
         return error.format_message()

@@ -160,7 +160,7 @@ async def _stalled_peer(
                 welcome = Welcome(1, identity.node_id, identity.cluster_id)
                 await stream.send_all(encode_frame(welcome, 10_000))
                 await trio.sleep_forever()
-            except (trio.BrokenResourceError, AssertionError):
+            except trio.BrokenResourceError, AssertionError:
                 return
             finally:
                 await trio.aclose_forcefully(stream)

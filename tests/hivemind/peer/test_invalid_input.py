@@ -134,7 +134,7 @@ async def test_many_slow_unauthenticated_peers_use_limited_memory(cluster: Any, 
             stream = await trio.open_tcp_stream(*b.address)
             streams.append(stream)
             await stream.send_all(b"\x16\x03\x01\x40\x00" + bytes([number % 256]) * 16_000)
-        except (OSError, trio.BrokenResourceError):
+        except OSError, trio.BrokenResourceError:
             continue
     await eventually(lambda: b.metrics().accepted >= 300)
     assert b.metrics().open_inbound <= 31

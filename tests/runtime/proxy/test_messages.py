@@ -247,7 +247,7 @@ def test_truncated_responses_are_errors_among_concurrent_requests(hivemind_proxy
     def is_complete(path):
         try:
             return get(hivemind_proxy, "h2", path).is_success
-        except (httpx2.TransportError, ProtocolError):
+        except httpx2.TransportError, ProtocolError:
             return False
 
     paths = ["/hasty?framing=chunks&end=silence", "/?framing=chunks&end=0", "/"] * 12

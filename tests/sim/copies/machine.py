@@ -316,7 +316,7 @@ class Machine:
             await self.wait_awake()
             try:
                 await self._follow_tasks(member)
-            except (ConsensusError, NetworkNotReady, VolumeError):
+            except ConsensusError, NetworkNotReady, VolumeError:
                 pause_s = 0.5
             with trio.move_on_after(pause_s), self._agent_pause:
                 await member.watch.wait_past_index(index)

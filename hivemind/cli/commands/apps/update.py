@@ -243,7 +243,7 @@ def edit(session: Session, name: str, detach: bool, timeout: float) -> None:
             body = read_named_app_spec(file, name)
             warn_of_manual_change(body)
             update_app_and_wait(session.with_namespace_of_spec(body), body, detach, timeout)
-    except (click.ClickException, ClientError):
+    except click.ClickException, ClientError:
         if file.read_text(encoding="utf-8") != before:
             again = f"`hivemind app update {session.format_name_for_command(name)} --file {file}`"
             print_note(f"The changes are kept: {again} retries them")

@@ -146,7 +146,7 @@ def _parse_restore_time(context: click.Context, parameter: click.Parameter, text
         return None
     try:
         return datetime.fromisoformat(text.strip().replace(" UTC", "Z")).astimezone(UTC)
-    except (ValueError, OverflowError, OSError):
+    except ValueError, OverflowError, OSError:
         example = '"2026-03-01 14:02" or 2026-03-01T13:02:30Z'
         raise click.BadParameter(f"expected latest, or a time such as {example}, got {text!r:.80}") from None
 

@@ -171,6 +171,6 @@ def _url_quote_image_name(name: str) -> str:
 def _make_error(status: int, body: bytes) -> EngineError:
     try:
         message = str(json.loads(body)["message"]).strip()
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         message = body.decode(errors="replace").strip() or f"status {status}"
     return (ImageNotFound if status == 404 else EngineError)(message)

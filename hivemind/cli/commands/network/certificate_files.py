@@ -68,7 +68,7 @@ def _convert_der_to_pem(data: bytes) -> str:
         pass
     try:
         return serialization.load_der_private_key(data, None).private_bytes(_PEM, _PKCS8, _NO_ENCRYPTION).decode()
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return ""
 
 

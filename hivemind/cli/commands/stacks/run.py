@@ -205,5 +205,5 @@ def _has_pending_stdin() -> bool:
         import termios
 
         return any(fcntl.ioctl(descriptor, termios.FIONREAD, bytes(4)))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False  # Standard input is closed, or a device such as /dev/null.

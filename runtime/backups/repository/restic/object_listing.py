@@ -116,5 +116,5 @@ class Catalog(ABC):
         """Add a pack to the index from its header, because its index file is damaged or was never written."""
         try:
             await run_index_call_in_thread(self.index.add, await self.read_pack_header(name, size), "")
-        except (ObjectMissing, Corrupt):
+        except ObjectMissing, Corrupt:
             self._unreadable.add(name)

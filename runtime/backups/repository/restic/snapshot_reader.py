@@ -221,7 +221,7 @@ async def check_restic_compatibility(blobs: BlobStore, snapshots: Mapping[str, B
     async def check_header(pack: Pack) -> None:
         try:
             await blobs.read_pack_header(pack.id, pack.size_bytes)
-        except (Corrupt, ObjectMissing):
+        except Corrupt, ObjectMissing:
             await blobs.record_damage(DATA, pack.id)
 
     await run_each_concurrently(check_header, packs := (await run_index_call_in_thread(blobs.index.survey)).weights)

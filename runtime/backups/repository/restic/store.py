@@ -262,7 +262,7 @@ class ResticStore:
         """Read a snapshot file, or return None if it is missing or damaged."""
         try:
             return self.key.decrypt_json(await self.read(SNAPSHOTS, name, size=1 << 22), Snapshot)
-        except (ObjectMissing, Corrupt):
+        except ObjectMissing, Corrupt:
             return None
 
     async def describe_held_restic_lock(self, *, exclusive_only: bool) -> str:
@@ -285,7 +285,7 @@ async def _read_skipping_bad_sectors(read: Callable[[int, int], Awaitable[bytes]
             with limit_retries_to_seconds():
                 data += await read(start + offset, length)
             failures = 0
-        except (ObjectUnreadable, ReadFailed):
+        except ObjectUnreadable, ReadFailed:
             if (failures := failures + 1) == _MAX_FAILED_READS:
                 break
             data += bytes(length)
