@@ -3,10 +3,11 @@
 from collections.abc import Iterable, Mapping, Set
 from functools import cache, cached_property, partial
 from importlib import import_module
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import trio
 from werkzeug.routing import Map, MapAdapter
+lazy from quart.typing import TestClientProtocol
 
 from api.auth import pipeline_run_tokens
 from api.auth.audit_journal import AuditJournal
@@ -35,11 +36,7 @@ from api.state_catch_up import StateCatchUp
 from api.views.health_counts import HealthCounts
 from consensus.replica.acme_challenges import PREFIX, AcmeChallengeResponder
 from runtime.registry.messages import RegistryRequest, RegistryResponse
-
-if TYPE_CHECKING:
-    from quart.typing import TestClientProtocol
-
-    from api.socket_app import SocketApp
+lazy from api.socket_app import SocketApp
 
 MAX_CACHED_RESPONSES = 64
 

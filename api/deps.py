@@ -8,12 +8,13 @@ has, such as logs and images, is fetched through `NodeRpc`.
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
 from msgspec import Struct
 
 from api.interfaces.cloud import CloudGateway
 from api.interfaces.exports import ExportGateway
+from api.interfaces.inspection_types import InspectionRequest, ProjectDescription
 from api.interfaces.installer import Installer
 from api.interfaces.maintenance import ClusterMaintenance
 from api.interfaces.tracing import NoTracer, Tracer
@@ -39,9 +40,6 @@ from runtime.scanning.scan_dispatch import ScanGateway
 from runtime.ssrf_protection import Network, UserUrlGuard
 from runtime.volumes.folders.store import FolderStore
 from runtime.volumes.gateway import VolumeGateway
-
-if TYPE_CHECKING:
-    from api.interfaces.inspection_types import InspectionRequest, ProjectDescription
 
 # -- the cluster as this node sees it
 

@@ -2,9 +2,10 @@
 
 import re
 from collections.abc import Awaitable, Callable, Mapping
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 
 from msgspec import Struct
+lazy from quart.wrappers import Websocket
 
 from api.admission.pipeline_run_limits import authorise_pipeline_run_request
 from api.auth.authenticator import parse_bearer
@@ -20,10 +21,10 @@ from api.resources.subject import RouteTargetRow
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.authorization.namespace_scope import NamespaceScope
 
-if TYPE_CHECKING:
-    from quart.wrappers import Websocket
-
 TOKEN = Parameter("token", description="a token or an API key, for clients that cannot set an Authorization header")
+
+type _Websocket = Websocket
+"""An alias is evaluated on demand. A Struct evaluates its annotations at once, which would import Quart."""
 
 
 class SocketCall(Struct, frozen=True, kw_only=True):
@@ -37,7 +38,7 @@ class SocketCall(Struct, frozen=True, kw_only=True):
     """
 
     services: SharedApiServices
-    socket: Websocket
+    socket: _Websocket
     path: Mapping[str, str]
     query: Query
     headers: Mapping[str, str]

@@ -23,10 +23,7 @@
 """
 
 import shlex
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from pathlib import Path
+lazy from pathlib import Path
 
 
 class RaftError(Exception):

@@ -3,16 +3,12 @@
 import secrets
 from collections.abc import Sequence
 from importlib import import_module
-from typing import TYPE_CHECKING
 
 import dns.exception
 import structlog
 import trio
-
-if TYPE_CHECKING:
-    import dns.asyncresolver
-    import dns.nameserver
-    import dns.resolver
+lazy from dns import asyncresolver, nameserver
+lazy from dns.resolver import NXDOMAIN, NoAnswer
 
 log = structlog.get_logger()
 
@@ -72,7 +68,7 @@ class DnsLookups:
         with trio.move_on_after(PROPAGATION_TIMEOUT_S):
             try:
                 resolver = self._make_resolver()
-                zone = await dns.asyncresolver.zone_for_name(name, resolver=resolver)
+                zone = await asyncresolver.zone_for_name(name, resolver=resolver)
                 servers = [str(server.target) for server in await resolver.resolve(zone, "NS")]
             except _ERRORS as error:
                 log.info("name_servers_not_found", record=name, reason=str(error))
@@ -105,20 +101,20 @@ class DnsLookups:
         """Return the records of type `kind` as text. The list is also empty if the lookup fails."""
         try:
             return [record.to_text() for record in await self._make_resolver().resolve(name, kind)]
-        except dns.resolver.NXDOMAIN, dns.resolver.NoAnswer:
+        except NXDOMAIN, NoAnswer:
             return []
         except _ERRORS as error:
             log.info("dns_lookup_failed", name=name, kind=kind, reason=str(error))
             return []
 
-    def _make_resolver(self) -> dns.asyncresolver.Resolver:
+    def _make_resolver(self) -> asyncresolver.Resolver:
         """Create a DNS resolver. Raises DNSException if this machine has no resolvers configured."""
-        return _make_resolver_at(self.resolvers) if self.resolvers else dns.asyncresolver.Resolver()
+        return _make_resolver_at(self.resolvers) if self.resolvers else asyncresolver.Resolver()
 
 
-def _make_resolver_at(servers: Sequence[tuple[str, int]]) -> dns.asyncresolver.Resolver:
-    resolver = dns.asyncresolver.Resolver(configure=False)
-    resolver.nameservers = [dns.nameserver.Do53Nameserver(address, port) for address, port in servers]
+def _make_resolver_at(servers: Sequence[tuple[str, int]]) -> asyncresolver.Resolver:
+    resolver = asyncresolver.Resolver(configure=False)
+    resolver.nameservers = [nameserver.Do53Nameserver(address, port) for address, port in servers]
     return resolver
 
 
@@ -126,7 +122,7 @@ async def _query_txt_values(address: str, name: str) -> list[bytes] | None:
     """Query the name server at `address` for TXT records. Return their values, or None if it does not respond."""
     try:
         found = await _make_resolver_at([(address, PORT)]).resolve(name, "TXT", lifetime=_QUERY_TIMEOUT_S)
-    except dns.resolver.NXDOMAIN, dns.resolver.NoAnswer:
+    except NXDOMAIN, NoAnswer:
         return []
     except _ERRORS:
         return None

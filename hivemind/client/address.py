@@ -2,13 +2,10 @@
 
 import re
 from collections.abc import Mapping
-from typing import TYPE_CHECKING
 from urllib.parse import quote, urlencode
 
 from hivemind.client.named_paths import NOUNS, OTHERS
-
-if TYPE_CHECKING:
-    from hivemind.client.models import Scalar
+lazy from hivemind.client.models import Scalar
 
 # These patterns are not precompiled: compiling takes longer than a request, and most requests need none of them.
 _QUALIFIED_NAME = rf"^({'|'.join(NOUNS)})/([a-z0-9._-]+)%2F(?=[a-z0-9._-]+(/|$))"

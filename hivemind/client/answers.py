@@ -1,15 +1,13 @@
 """Decode the API's HTTP responses into results or errors. Does no I/O."""
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import Any, Protocol
 
 import msgspec
 from msgspec import Struct
 
 from hivemind.client.errors import ApiError, UnexpectedAnswer, is_stale
-
-if TYPE_CHECKING:
-    from hivemind.client.models import Page
+lazy from hivemind.client.models import Page
 
 RETRYABLE = frozenset({429, 502, 503, 504})
 """The HTTP statuses on which a request is retried.

@@ -2,12 +2,9 @@
 
 import enum
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
+lazy from random import Random
 
-if TYPE_CHECKING:
-    from random import Random
-
-    from hivemind.client.errors import ServerUnreachable
+lazy from hivemind.client.errors import ServerUnreachable
 
 FIRST_PAUSE_S = 0.1
 LONGEST_PAUSE_S = 2.0

@@ -6,13 +6,11 @@ import sys
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from urllib.parse import quote, urlsplit
+lazy import ssl
 
 from hivemind.client.http_messages import AnswerReader, format_head
-
-if TYPE_CHECKING:
-    import ssl
 
 _NEXT_ADDRESS_S = 0.25
 """How long to try one of several addresses before moving on to the next (RFC 8305, section 5)."""

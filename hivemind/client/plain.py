@@ -8,8 +8,10 @@ import time
 import zlib
 from collections.abc import AsyncGenerator, AsyncIterator, Coroutine, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager, contextmanager
-from typing import TYPE_CHECKING, Any, Self
+from typing import Any, Self
 from urllib.parse import urlsplit
+lazy import socket
+lazy import ssl
 
 from msgspec import Struct
 
@@ -20,13 +22,8 @@ from hivemind.client.errors import ServerUnreachable, perhaps_tls, untrusted
 from hivemind.client.http_connection import HttpConnection, Unconnected, has_proxy
 from hivemind.client.http_messages import list_connection_errors
 from hivemind.client.trust import are_known, trusted
-
-if TYPE_CHECKING:
-    import socket
-    import ssl
-
-    from hivemind.client._async.output import AsyncPieces
-    from hivemind.client.models import Scalar
+lazy from hivemind.client._async.output import AsyncPieces
+lazy from hivemind.client.models import Scalar
 
 _GZIP_WBITS = 31
 """The zlib `wbits` value that selects the gzip format."""

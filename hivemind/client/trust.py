@@ -2,12 +2,9 @@
 
 import os
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
+lazy import ssl
 
 from hivemind.client.errors import ClientError
-
-if TYPE_CHECKING:
-    import ssl
 
 
 def trusted_by_clients_of(servers: Sequence[str], ca: str | None = None) -> bool | ssl.SSLContext:

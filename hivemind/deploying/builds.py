@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -37,9 +37,7 @@ from runtime.builds.dockerfile_parser import (
     list_images_needed_by_stage,
     replace_images,
 )
-
-if TYPE_CHECKING:
-    from api.formats.compose.loader.loading import Project
+lazy from api.formats.compose.loader.loading import Project
 
 _PLACEHOLDER_DIGEST = f"sha256:{'0' * 64}"
 

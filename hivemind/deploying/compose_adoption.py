@@ -6,7 +6,7 @@ This module prepares the project for the request, and shows the adoption plan.
 import os
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -15,9 +15,7 @@ from hivemind.client.errors import ApiError
 from hivemind.deploying.connection import Connection
 from hivemind.deploying.events import DeployWarning, Notice, Report
 from runtime.portable_files import make_relative
-
-if TYPE_CHECKING:
-    from api.formats.compose.loader.loading import Project
+lazy from api.formats.compose.loader.loading import Project
 
 
 def prepare_adoption(

@@ -3,16 +3,14 @@
 import base64
 from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from api.compose_syntax.errors import ComposeError
 from consensus.model.architecture import parse_architecture
 from consensus.model.sizes_and_durations import memory_bytes
 from hivemind.deploying.errors import InvalidInput
 from hivemind.deploying.events import DeployWarning, Report
-
-if TYPE_CHECKING:
-    from api.formats.compose.loader.loading import Project
+lazy from api.formats.compose.loader.loading import Project
 
 PREBUILD_ADVICE = "build the image elsewhere, push it to a registry, and replace `build` with `image`"
 _MAX_KEY_BYTES = 16 * 1024

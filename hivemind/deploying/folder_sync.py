@@ -9,7 +9,7 @@ import shlex
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import trio
 from msgspec import Struct
@@ -26,16 +26,17 @@ from hivemind.deploying.folder_upload import index_folder, sync_files_to_volume
 from runtime.portable_files import make_relative
 from runtime.volumes.archives.archive import ArchiveError
 from runtime.volumes.sync.folder_plan import ROOT, FolderIndex, SyncReport, is_within
-
-if TYPE_CHECKING:
-    from api.formats.compose.loader.loading import FolderBackedVolume, Project
-    from hivemind.client import Client
+lazy from api.formats.compose.loader.loading import FolderBackedVolume, Project
+lazy from hivemind.client import Client
 
 ALL_NODES = "*"
 """Used in place of a node ID for a volume of type `folder`, which exists on all nodes."""
 _CLEANUP_TIMEOUT_S = 30.0
 _MAX_LISTED_FILES = 10
 _MAX_SUGGESTED_PATHS = 100
+
+type _Folder = FolderBackedVolume
+"""An alias is evaluated on demand. A Struct evaluates its annotations at once, which would import the loader."""
 
 
 class FolderEdits(Struct, frozen=True):
@@ -45,7 +46,7 @@ class FolderEdits(Struct, frozen=True):
         deleted: the files that the volume still has, and that were deleted from this copy of the project.
     """
 
-    folder: FolderBackedVolume
+    folder: _Folder
     index: FolderIndex
     report: SyncReport
     choices: FolderConflictChoices

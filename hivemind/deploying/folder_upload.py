@@ -6,7 +6,7 @@ import tarfile
 from collections.abc import Callable, Collection
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 import trio
@@ -27,10 +27,8 @@ from runtime.volumes.archives.archive import (
 from runtime.volumes.archives.tar_writer import SymlinkSafePaths, TarWriter
 from runtime.volumes.sync.folder_entries import describe_file
 from runtime.volumes.sync.folder_plan import INDEX, Entry, FolderIndex, SyncReport, is_within, list_parent_paths
-
-if TYPE_CHECKING:
-    from api.formats.compose.loader.loading import FolderBackedVolume
-    from hivemind.client import Client
+lazy from api.formats.compose.loader.loading import FolderBackedVolume
+lazy from hivemind.client import Client
 
 Write = Callable[[bytes], None]
 

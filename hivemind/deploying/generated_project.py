@@ -3,16 +3,14 @@
 import shlex
 from collections.abc import Callable, Collection, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from msgspec.structs import asdict
 
 from consensus.model.stack_build_settings import StackBuild
 from hivemind.deploying.errors import InvalidInput
 from hivemind.deploying.stack_inputs import StackVariablesResponse
-
-if TYPE_CHECKING:
-    from api.formats.detection.compose_generation import GeneratedProject
+lazy from api.formats.detection.compose_generation import GeneratedProject
 
 
 def is_application_folder(folder: Path) -> bool:

@@ -4,7 +4,7 @@ import json
 from collections import deque
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from urllib.parse import quote_plus
 
 from hivemind.client.error_text import is_unknown_parameter
@@ -12,10 +12,8 @@ from hivemind.client.errors import ApiError
 from hivemind.deploying.errors import ImageNotBuilt
 from hivemind.deploying.events import OutputLine, Report
 from hivemind.system.exception_groups import first_error
-
-if TYPE_CHECKING:
-    from hivemind.client import Client
-    from hivemind.deploying.build_context import BuildContext
+lazy from hivemind.client import Client
+lazy from hivemind.deploying.build_context import BuildContext
 
 _SAFE_URL_OPTIONS_SIZE = 16_000
 """The maximum size of the build options in the URL.

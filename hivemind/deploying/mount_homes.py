@@ -1,7 +1,7 @@
 """Ask the cluster which data a project's bind mounts get."""
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 from msgspec.structs import replace
@@ -9,10 +9,8 @@ from msgspec.structs import replace
 from hivemind.client.address import path_part
 from hivemind.client.errors import ApiError
 from hivemind.deploying.connection import Connection, fetch_all_rows
-
-if TYPE_CHECKING:
-    from api.formats.compose.loader.loading import Project
-    from api.formats.compose.mounts.facts import ProjectFacts, SourceHome
+lazy from api.formats.compose.loader.loading import Project
+lazy from api.formats.compose.mounts.facts import ProjectFacts, SourceHome
 
 
 class ClusterResolver:

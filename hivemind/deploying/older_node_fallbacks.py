@@ -1,14 +1,12 @@
 """Fallbacks for deploying to older nodes, which reject newer query parameters and request fields."""
 
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from hivemind.client.error_text import is_unknown_field, is_unknown_parameter, needs_feature_level
 from hivemind.client.errors import ApiError
 from hivemind.deploying.events import DeployWarning, Report
-
-if TYPE_CHECKING:
-    from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.client._async.requests import AsyncRequests
 
 
 def is_stack_deploy_unsupported(error: ApiError) -> bool:

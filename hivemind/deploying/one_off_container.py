@@ -1,7 +1,7 @@
 """Prepare a one-off container of a compose project: build images, copy folders, and start dependencies."""
 
 from contextlib import ExitStack
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import Connection
@@ -9,9 +9,7 @@ from hivemind.deploying.events import DeployWarning, Report
 from hivemind.deploying.folder_conflict_choices import FolderConflictChoices
 from hivemind.deploying.project_deploy import sync_folders_to_volumes
 from hivemind.deploying.service_selection import select_services
-
-if TYPE_CHECKING:
-    from api.formats.compose.loader.loading import Project
+lazy from api.formats.compose.loader.loading import Project
 
 
 def prepare_one_off_container(

@@ -3,7 +3,7 @@
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import ExitStack
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 from msgspec.structs import replace
@@ -21,10 +21,8 @@ from hivemind.deploying.folder_conflict_choices import FolderConflictChoices
 from hivemind.deploying.mount_homes import fetch_volumes
 from hivemind.deploying.older_node_fallbacks import put_stack_with_fallbacks
 from hivemind.deploying.submission import DeployMode, SubmittedDeploy, submit_deploy
-
-if TYPE_CHECKING:
-    from api.formats.compose.loader.loading import Project
-    from hivemind.client._async.requests import AsyncRequests
+lazy from api.formats.compose.loader.loading import Project
+lazy from hivemind.client._async.requests import AsyncRequests
 
 
 def deploy_project(

@@ -5,7 +5,7 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -29,11 +29,9 @@ from hivemind.deploying.generated_project import (
 from hivemind.deploying.input_files import read
 from hivemind.deploying.sops import SopsKeyring
 from hivemind.deploying.stack_inputs import StackVariablesResponse, fetch_stack_variables
-
-if TYPE_CHECKING:
-    from api.formats.compose.loader.loading import Project
-    from api.formats.detection.compose_generation import GeneratedProject
-    from hivemind.client._async.requests import AsyncRequests
+lazy from api.formats.compose.loader.loading import Project
+lazy from api.formats.detection.compose_generation import GeneratedProject
+lazy from hivemind.client._async.requests import AsyncRequests
 
 
 class BuildWithoutComposeOptions(Struct, frozen=True, kw_only=True):

@@ -1,15 +1,13 @@
 """Select the services of a compose project to deploy, and override their replica counts. Does no I/O."""
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from msgspec.structs import replace
 
 from api.formats.compose.partial_deploys import list_writable_mount_paths, summarise_skipped_services
 from hivemind.deploying.errors import InvalidInput
-
-if TYPE_CHECKING:
-    from api.formats.compose.loader.loading import Project
+lazy from api.formats.compose.loader.loading import Project
 
 
 def select_services(project: Project, names: Sequence[str], *, with_needed: bool) -> Project:

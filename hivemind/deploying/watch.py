@@ -2,7 +2,6 @@
 
 import math
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 import trio
 
@@ -11,9 +10,7 @@ from hivemind.client.continuity import read_index
 from hivemind.client.errors import ApiError, ServerUnreachable, UntrustedServer
 from hivemind.deploying.deploy_status import StackDeploy, make_deploys_api_path
 from hivemind.deploying.events import Notice, Report
-
-if TYPE_CHECKING:
-    from hivemind.client import Client
+lazy from hivemind.client import Client
 
 _LONG_POLL_TIMEOUT_S = 20.0
 """The long-poll timeout. It is shorter than the client's response timeout."""

@@ -9,14 +9,12 @@ from collections.abc import Mapping, Sequence
 from html import escape
 from importlib.resources import files
 from itertools import groupby
-from typing import TYPE_CHECKING
+
+lazy from markdown_it.token import Token
 
 from api.deps import StaticFile
 from hivemind.manual.markdown import create_parser, list_link_tokens, parse_markdown, split_into_sections
 from hivemind.manual.pages import INDEX, Page, load_pages, load_redirects, read_page_markdown
-
-if TYPE_CHECKING:
-    from markdown_it.token import Token
 
 _CONTENT_TYPES = {
     "css": "text/css; charset=utf-8",

@@ -4,13 +4,11 @@ import re
 import textwrap
 from collections.abc import Callable, Iterator, Sequence
 from itertools import groupby
-from typing import TYPE_CHECKING
+
+lazy from markdown_it.token import Token
 
 from hivemind.manual.markdown import list_link_tokens, parse_markdown
 from hivemind.manual.pages import Page, load_pages
-
-if TYPE_CHECKING:
-    from markdown_it.token import Token
 
 Columns = Callable[[Sequence[Sequence[str]], int], list[str]]
 """A function that formats table rows as lines no wider than the given width.

@@ -7,7 +7,6 @@ import time
 from collections import deque
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager
-from typing import TYPE_CHECKING
 
 import click
 from msgspec import Struct
@@ -25,9 +24,7 @@ from hivemind.progress.silent_node import run_noting_silence
 from hivemind.terminal.notes_and_exit_codes import print_note
 from hivemind.terminal.status_lines import Mark, can_stderr_redraw_lines
 from hivemind.terminal.step_list import DrawSteps, StepLine, show_step_list
-
-if TYPE_CHECKING:
-    from hivemind.client import Client
+lazy from hivemind.client import Client
 
 CHANGES_HEADER = re.compile(r"(deploy: )?CHANGE +KIND +NAME")
 """Matches the first line that a run logs after it has submitted its deploy."""

@@ -2,7 +2,6 @@
 
 import time
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING
 
 import trio
 from msgspec.structs import replace
@@ -14,9 +13,7 @@ from hivemind.progress.service_status_lines import describe_other_changes, descr
 from hivemind.terminal.notes_and_exit_codes import warn
 from hivemind.terminal.status_lines import Mark
 from hivemind.terminal.step_list import DrawSteps, StepLine
-
-if TYPE_CHECKING:
-    from hivemind.client import Client
+lazy from hivemind.client import Client
 
 LIVE_LOG_LINES = 6
 _LOG_POLL_S = 1.5

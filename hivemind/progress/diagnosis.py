@@ -1,16 +1,14 @@
 """Explain why an app's containers are not serving: the reason, their last log lines, and what to do next."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from consensus.model.failure_advice import ADVICE, suggest_next_step, suggest_remedy
 from hivemind.client.address import path_part
-
-if TYPE_CHECKING:
-    from hivemind.client._async.requests import AsyncRequests
-    from hivemind.deploying.connection import Connection
+lazy from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.deploying.connection import Connection
 
 SERVING_HEALTH = ("healthy", "none", "degraded")
 """The health statuses with which a container receives requests."""

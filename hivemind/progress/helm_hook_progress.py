@@ -1,16 +1,14 @@
 """Wait for the hooks of a Helm release."""
 
 import sys
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from hivemind.client.address import path_part
 from hivemind.progress.connection import OutputConnection
 from hivemind.terminal.notes_and_exit_codes import ExitCode
-
-if TYPE_CHECKING:
-    from hivemind.client import Client
+lazy from hivemind.client import Client
 
 _IN_PROGRESS_STATUSES = ("pending-install", "pending-upgrade", "pending-rollback", "uninstalling", "testing")
 

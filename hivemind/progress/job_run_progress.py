@@ -2,15 +2,13 @@
 
 import math
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import Connection
-
-if TYPE_CHECKING:
-    from hivemind.client import Client
+lazy from hivemind.client import Client
 
 
 def get_newest_run_id(job: Mapping[str, Any]) -> str:

@@ -4,15 +4,12 @@ A machine without power resets no connection, so a pending request looks like a 
 """
 
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING
 
 import trio
 
 from hivemind.system.exception_groups import first_error
 from hivemind.terminal.notes_and_exit_codes import print_note
-
-if TYPE_CHECKING:
-    from hivemind.client import Client
+lazy from hivemind.client import Client
 
 _PAUSE_S = 1.0
 _SILENCE_S = 3.0

@@ -5,7 +5,7 @@ import sys
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 import trio
@@ -32,10 +32,8 @@ from hivemind.system.exception_groups import first_error
 from hivemind.terminal.notes_and_exit_codes import ExitCode, exit_with_note_on_ctrl_c, print_note, warn
 from hivemind.terminal.status_lines import can_stderr_redraw_lines
 from hivemind.terminal.step_list import show_step_list
-
-if TYPE_CHECKING:
-    from hivemind.client import Client
-    from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.client import Client
+lazy from hivemind.client._async.requests import AsyncRequests
 
 _MAX_URLS = 3
 _MAX_EXPLAINED_SERVICES = 3

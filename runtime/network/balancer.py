@@ -8,14 +8,11 @@ import math
 from collections import OrderedDict
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from typing import TYPE_CHECKING
+lazy from random import Random
 
 from consensus.model.service import Strategy
 from runtime.network.circuit_breaker import CircuitBreaker
 from runtime.network.routes import Backend, BalancingPolicy, Route
-
-if TYPE_CHECKING:
-    from random import Random
 
 MAX_STICKY_CLIENTS = 65_536
 """The maximum number of session affinity entries per frontend. The least recently used is evicted first."""

@@ -1,14 +1,11 @@
 """Find apps by label selector, for the CLI's ``--selector`` flag."""
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from hivemind.cli.connection.session import Session
 from hivemind.deploying.connection import fetch_all_rows
-
-if TYPE_CHECKING:
-    pass
 
 
 def fetch_labelled_apps(session: Session, selector: str) -> list[str]:

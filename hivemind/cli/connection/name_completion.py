@@ -4,15 +4,13 @@ import io
 import os
 from collections.abc import Callable, Sequence
 from contextlib import redirect_stderr, redirect_stdout
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
+lazy from click.shell_completion import CompletionItem
 
 from hivemind.cli.compat.translation_rules import split_kubectl_kind
 from hivemind.cli.lazy_commands import LazyCommands
-
-if TYPE_CHECKING:
-    from click.shell_completion import CompletionItem
 
 _CREATING_COMMANDS = ("create", "deploy", "plan")
 _RESOURCE_TYPE_BY_COMMAND = {

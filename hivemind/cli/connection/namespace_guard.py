@@ -7,17 +7,15 @@ db` must not delete another project's `db`.
 
 import sys
 from collections.abc import Callable, Coroutine
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from consensus.model.namespace import DEFAULT
 from hivemind.cli.connection.session import TYPED_ARGS_KEY
 from hivemind.terminal.notes_and_exit_codes import print_note
-
-if TYPE_CHECKING:
-    from hivemind.client import ApiError
-    from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.client import ApiError
+lazy from hivemind.client._async.requests import AsyncRequests
 
 _FIRST_VERSION_COMMANDS = {
     ("app", "delete"),

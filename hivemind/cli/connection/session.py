@@ -5,13 +5,15 @@ import os
 import re
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from urllib.parse import urlsplit
+lazy from socket import socket
 
 import click
 from click.core import ParameterSource
 from msgspec import Struct, field
 from msgspec.structs import replace
+lazy from click.shell_completion import CompletionItem
 
 from hivemind.cli.connection.connection_target import ConnectionTarget, choose_target, list_saved_node_urls
 from hivemind.cli.connection.saved_contexts import get_context, load_contexts, read_saved_token
@@ -19,15 +21,8 @@ from hivemind.cli.error_handling import LIST_NAMESPACES, READ_NODE_VERSION, tran
 from hivemind.client import Basic, Token
 from hivemind.client.continuity import Continuity
 from hivemind.terminal.notes_and_exit_codes import print_note, warn
-
-if TYPE_CHECKING:
-    from socket import socket
-
-    from click.shell_completion import CompletionItem
-
-    from hivemind.client import Client, Credentials
-    from hivemind.client._async.requests import AsyncRequests
-
+lazy from hivemind.client import Client, Credentials
+lazy from hivemind.client._async.requests import AsyncRequests
 
 API_PORT = 4483
 DEFAULT_SERVER = f"http://127.0.0.1:{API_PORT}"

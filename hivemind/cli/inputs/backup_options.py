@@ -3,7 +3,7 @@
 import os
 from collections.abc import Callable, Mapping
 from datetime import UTC
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 import click
 import msgspec
@@ -12,10 +12,8 @@ from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.secret_options import secret_file_option
 from hivemind.system.secret_files import read_secret_file
 from hivemind.terminal.notes_and_exit_codes import print_note
-
-if TYPE_CHECKING:
-    from consensus.model.backup import Target
-    from runtime.stores.location import Location
+lazy from consensus.model.backup import Target
+lazy from runtime.stores.location import Location
 
 S3_SCHEME = "s3://"
 
@@ -39,9 +37,12 @@ location_options = combine_options(
     )
 )
 
+type _Target = Target
+"""An alias is evaluated on demand. A NamedTuple evaluates its annotations at once, which would import the model."""
+
 
 class BackupLocationArgument(NamedTuple):
-    target: Target
+    target: _Target
     secret_key: str | None = None
 
     @property

@@ -4,15 +4,13 @@ import json
 import re
 from decimal import Decimal
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
+lazy import yaml
 
 from api.formats import text_files
 from hivemind.deploying.input_files import read
-
-if TYPE_CHECKING:
-    import yaml
 
 BODY_FILE = click.Path(exists=True, allow_dash=True, path_type=Path)
 """The type of a command's `--file`."""

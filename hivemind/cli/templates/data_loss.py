@@ -2,17 +2,15 @@
 
 import sys
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from hivemind.client.address import path_part
 from hivemind.client.error_text import quotes_path
 from hivemind.terminal.notes_and_exit_codes import print_note
-
-if TYPE_CHECKING:
-    from hivemind.cli.connection.session import Session
-    from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.cli.connection.session import Session
+lazy from hivemind.client._async.requests import AsyncRequests
 
 _TYPES_WHOSE_FILES_STAY = ("hostpath", "nfs", "network")
 

@@ -9,7 +9,7 @@ import os
 import sys
 import time
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 import click
 from msgspec.structs import replace
@@ -19,11 +19,9 @@ from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.client.address import path_part
 from hivemind.terminal.control_escaping import EscapingByteWriter
 from hivemind.terminal.notes_and_exit_codes import print_note
-
-if TYPE_CHECKING:
-    from hivemind.client import Client
-    from hivemind.client._async.requests import AsyncRequests
-    from hivemind.client.models import Scalar
+lazy from hivemind.client import Client
+lazy from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.client.models import Scalar
 
 container_option = click.option("--container", "-c", help="Init container or sidecar (default: the main container).")
 _MIN_FOLLOW_S = 2.0

@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Callable, Coroutine, Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -12,10 +12,8 @@ from hivemind.cli.templates.list_view import Row, as_list_command
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.terminal.printing import print_in_output_format
-
-if TYPE_CHECKING:
-    from hivemind.client import Response
-    from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.client import Response
+lazy from hivemind.client._async.requests import AsyncRequests
 
 MULTIPLE_NAMES: dict[str, Any] = {"nargs": -1, "required": True}
 """The keyword arguments of a `click.argument` that accepts one or more names."""

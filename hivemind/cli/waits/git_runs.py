@@ -2,7 +2,7 @@
 
 import math
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -15,9 +15,7 @@ from hivemind.deploying.deploy_status import FailureCause, NextStep, make_deploy
 from hivemind.progress.next_steps import print_next_steps
 from hivemind.progress.root_cause import print_next_step
 from hivemind.terminal.notes_and_exit_codes import ExitCode
-
-if TYPE_CHECKING:
-    from hivemind.client import Client
+lazy from hivemind.client import Client
 
 
 def follow_stack_run(session: Session, stack: str, run_id: str) -> None:

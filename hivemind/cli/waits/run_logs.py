@@ -1,14 +1,12 @@
 """Prints the log and the result of a pipeline run."""
 
 from collections.abc import Awaitable, Callable, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from hivemind.cli.connection.session import Session
-
-if TYPE_CHECKING:
-    from hivemind.client import Client
+lazy from hivemind.client import Client
 
 
 def report_run_result(run: Mapping[str, Any], *, to_stderr: bool) -> None:

@@ -1,15 +1,13 @@
 """Tell the CLI user about cluster operations that are queued behind another operation."""
 
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from hivemind.client.errors import ApiError, ClientError
 from hivemind.terminal.control_escaping import escape_control_sequences
 from hivemind.terminal.notes_and_exit_codes import print_note
-
-if TYPE_CHECKING:
-    from hivemind.cli.connection.session import Session
-    from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.cli.connection.session import Session
+lazy from hivemind.client._async.requests import AsyncRequests
 
 _MAX_SHOWN = 5
 _POLL_S = 2.0

@@ -4,7 +4,7 @@ import os
 from abc import abstractmethod
 from collections.abc import AsyncIterator, Mapping
 from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 
@@ -15,11 +15,9 @@ from hivemind.client.continuity import Continuity
 from hivemind.client.credentials import Credentials
 from hivemind.client.errors import ApiError, ServerUnreachable
 from hivemind.client.trust import urls_for
-
-if TYPE_CHECKING:
-    from hivemind.client._async.output import AsyncPieces
-    from hivemind.client.models import Scalar
-    from hivemind.client.multiplexed import Piece
+lazy from hivemind.client._async.output import AsyncPieces
+lazy from hivemind.client.models import Scalar
+lazy from hivemind.client.multiplexed import Piece
 
 CONNECT_TIMEOUT_S = 5.0
 

@@ -5,7 +5,7 @@ import os
 from abc import abstractmethod
 from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, closing, contextmanager
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 
@@ -16,11 +16,9 @@ from hivemind.client.continuity import Continuity
 from hivemind.client.credentials import Credentials
 from hivemind.client.errors import ApiError, ServerUnreachable
 from hivemind.client.trust import urls_for
-
-if TYPE_CHECKING:
-    from hivemind.client._sync.output import SyncPieces
-    from hivemind.client.models import Scalar
-    from hivemind.client.multiplexed import Piece
+lazy from hivemind.client._sync.output import SyncPieces
+lazy from hivemind.client.models import Scalar
+lazy from hivemind.client.multiplexed import Piece
 
 CONNECT_TIMEOUT_S = 5.0
 

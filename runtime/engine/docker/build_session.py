@@ -14,7 +14,6 @@ Source: BuildKit, session/manager.go, session/grpc.go, and session/auth, filesyn
 
 from collections.abc import Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING
 from urllib.parse import unquote_plus
 
 import anyio.to_thread
@@ -44,9 +43,7 @@ from runtime.engine.docker.protobuf import (
 )
 from runtime.engine.docker.ssh_agent import PrivateKey, SshAgent
 from runtime.engine.docker_api.network_stream import BrokenConnection, NetworkStream
-
-if TYPE_CHECKING:
-    from runtime.engine.docker.session_tunnel import SessionTunnel
+lazy from runtime.engine.docker.session_tunnel import SessionTunnel
 
 DIFF_COPY = "/moby.filesync.v1.FileSync/DiffCopy"
 _SERVING = encode_message({1: 1})

@@ -7,7 +7,7 @@ everything stays in place, so that containers stay connected.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
 import structlog
 import trio
@@ -40,10 +40,8 @@ from runtime.network.overlay.plan import (
     plan,
     without_ipv6,
 )
-
-if TYPE_CHECKING:
-    from runtime.network.overlay.open_routing import OpenRouting
-    from runtime.network.port_restrictions import PortRestrictions
+lazy from runtime.network.overlay.open_routing import OpenRouting
+lazy from runtime.network.port_restrictions import PortRestrictions
 
 log = structlog.get_logger()
 

@@ -5,7 +5,6 @@ the cluster may have forgotten its task, or even its node, by the time it is rem
 """
 
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING
 
 import msgspec
 import structlog
@@ -36,9 +35,7 @@ from runtime.volumes.layers.layer_scans import SCAN_TIMEOUT_S
 from runtime.volumes.mounting.provider import VolumeProvider
 from runtime.volumes.mounting.usage_tracker import ALIVE
 from runtime.volumes.results import VolumeError
-
-if TYPE_CHECKING:
-    from runtime.volumes.layers.site_selection import FileSelection
+lazy from runtime.volumes.layers.site_selection import FileSelection
 
 log = structlog.get_logger()
 

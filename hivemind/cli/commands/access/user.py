@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -14,9 +14,7 @@ from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows_async
 from hivemind.terminal.notes_and_exit_codes import print_note
 from hivemind.terminal.printing import print_in_output_format
-
-if TYPE_CHECKING:
-    from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.client._async.requests import AsyncRequests
 
 _COLUMNS = {"ID": "id", "ROLE": "role", "GROUPS": "groups", "TOTP": "totp", "CREATED": "created_at"}
 

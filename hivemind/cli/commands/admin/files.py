@@ -5,7 +5,7 @@ import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import Any, NoReturn
 
 import click
 
@@ -14,10 +14,8 @@ from hivemind.cli.commands.admin.linux import require_linux
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.terminal.notes_and_exit_codes import ExitCode
 from hivemind.terminal.printing import print_in_output_format
-
-if TYPE_CHECKING:
-    from consensus.replica.failed_entry import FailedEntry
-    from hivemind.recovery.missing_resources import MissingResource
+lazy from consensus.replica.failed_entry import FailedEntry
+lazy from hivemind.recovery.missing_resources import MissingResource
 
 _ENTRIES_SHOWN = 10
 _FILE = click.argument("file", type=click.Path(dir_okay=False, path_type=Path))

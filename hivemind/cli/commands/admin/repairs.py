@@ -7,15 +7,12 @@ import shlex
 import time
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
 from hivemind.cli.commands.admin.files import exit_on_file_errors, make_data_dir_option, warn_of_failed_entries
 from hivemind.cli.commands.admin.linux import require_linux
-
-if TYPE_CHECKING:
-    from hivemind.recovery.repairs import RepairResult
+lazy from hivemind.recovery.repairs import RepairResult
 
 _FROM = make_data_dir_option("--from", "data_dir", required=True, text="Data directory of the stopped node.")
 

@@ -3,7 +3,7 @@
 import socket
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -22,10 +22,8 @@ from hivemind.cli.inputs.backup_options import (
 )
 from hivemind.system.interruptible import run_interruptible
 from hivemind.terminal.notes_and_exit_codes import warn
-
-if TYPE_CHECKING:
-    from hivemind.recovery.cluster_restore_plan import ClusterRestorePlan
-    from hivemind.recovery.restore_from_state_backup import RestoreSummary
+lazy from hivemind.recovery.cluster_restore_plan import ClusterRestorePlan
+lazy from hivemind.recovery.restore_from_state_backup import RestoreSummary
 
 CONFIG_OPTION = click.option(
     "--config",

@@ -1,7 +1,6 @@
 """The ``hivemind admin wait-restored`` command, which shows a cluster restore's progress on its first node."""
 
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
@@ -9,9 +8,7 @@ from hivemind.cli.commands.admin.files import make_data_dir_option
 from hivemind.cli.commands.admin.linux import require_linux
 from hivemind.cli.commands.admin.restore import CONFIG_OPTION, resolve_data_dir_and_name
 from hivemind.system.interruptible import run_interruptible
-
-if TYPE_CHECKING:
-    from hivemind.recovery.cluster_restore_progress import ClusterRestoreProgress
+lazy from hivemind.recovery.cluster_restore_progress import ClusterRestoreProgress
 
 _POLL_S = 1.0
 

@@ -1,7 +1,7 @@
 """The ``hivemind app`` command group, with the commands that list, inspect and delete apps and show logs."""
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -14,9 +14,7 @@ from hivemind.client.address import path_part
 from hivemind.progress.diagnosis import explain_non_serving_containers
 from hivemind.terminal.human_formats import with_formatted_ports
 from hivemind.terminal.printing import print_in_output_format
-
-if TYPE_CHECKING:
-    from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.client._async.requests import AsyncRequests
 
 _COLUMNS = {
     "NAME": "name",

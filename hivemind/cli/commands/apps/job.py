@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -25,9 +25,6 @@ from hivemind.deploying.connection import fetch_all_rows
 from hivemind.progress.job_run_progress import get_newest_run_id, wait_for_run
 from hivemind.terminal.notes_and_exit_codes import print_note
 from hivemind.terminal.printing import extract_and_print_warnings, print_in_output_format
-
-if TYPE_CHECKING:
-    pass
 
 _COLUMNS = {
     "NAME": "name",

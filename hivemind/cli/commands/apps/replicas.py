@@ -1,7 +1,7 @@
 """The ``hivemind app scale|stop|start|restart`` commands."""
 
 from collections.abc import Callable, Coroutine, Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 from msgspec.structs import replace
@@ -12,9 +12,7 @@ from hivemind.cli.templates.request_commands import MULTIPLE_NAMES, run_for_each
 from hivemind.client.address import path_part
 from hivemind.client.error_text import is_unknown_path
 from hivemind.deploying.connection import fetch_all_rows
-
-if TYPE_CHECKING:
-    from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.client._async.requests import AsyncRequests
 
 _detach = click.option("--detach", "-d", is_flag=True, help="Do not wait for the replicas.")
 _timeout = click.option(

@@ -2,7 +2,7 @@
 
 import json
 import time
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -12,9 +12,7 @@ from hivemind.client.address import path_part
 from hivemind.terminal.notes_and_exit_codes import print_note
 from hivemind.terminal.printing import print_in_output_format
 from hivemind.terminal.table import escape_control_characters
-
-if TYPE_CHECKING:
-    from hivemind.client import Client
+lazy from hivemind.client import Client
 
 _MAX_REQUESTS = 10_000
 _PAUSE_S = 1.0

@@ -4,7 +4,7 @@ import secrets
 import signal
 import sys
 import threading
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 from msgspec.structs import replace
@@ -14,9 +14,7 @@ from hivemind.client import ApiError
 from hivemind.client.address import path_part
 from hivemind.system.interruptible import list_termination_signals
 from hivemind.terminal.notes_and_exit_codes import ExitCode
-
-if TYPE_CHECKING:
-    from hivemind.client import Client
+lazy from hivemind.client import Client
 
 _WAITING = ("pending", "assigned", "preparing", "starting")
 _SLEEP_FOREVER = ["sleep", "2147483647"]

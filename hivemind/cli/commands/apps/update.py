@@ -4,7 +4,7 @@ import difflib
 import tempfile
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -26,9 +26,7 @@ from hivemind.terminal.printing import (
     print_in_output_format,
     print_sentence_or_fields,
 )
-
-if TYPE_CHECKING:
-    from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.client._async.requests import AsyncRequests
 
 _COMMAND_FIELDS = ("args", "command", "entrypoint")
 """The spec's list fields that form a single value, and so are never merged item by item."""

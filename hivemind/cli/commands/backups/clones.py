@@ -4,7 +4,7 @@ These are ``stack clone``, ``backup verify`` (restore tests), and the implementa
 """
 
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -17,9 +17,7 @@ from hivemind.client.address import path_part
 from hivemind.terminal.notes_and_exit_codes import exit_with_note_on_ctrl_c, print_note
 from hivemind.terminal.printing import print_in_output_format
 from hivemind.terminal.table import escape_control_characters
-
-if TYPE_CHECKING:
-    from hivemind.client import Client
+lazy from hivemind.client import Client
 
 _COLUMNS = {"STACK": "name", "RESULT": "status", "POINT": "point", "LAST PASSED": "last_passed_at"}
 

@@ -4,7 +4,7 @@ import math
 import sys
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -14,12 +14,10 @@ from hivemind.system.secret_files import list_passphrase_candidates
 from hivemind.terminal.control_escaping import EscapingByteWriter
 from hivemind.terminal.notes_and_exit_codes import ExitCode, print_note, warn
 from hivemind.terminal.printing import print_in_output_format
-
-if TYPE_CHECKING:
-    from hivemind.recovery.export.cluster_check import Findings
-    from hivemind.recovery.export.exportable_point import ExportablePoint
-    from hivemind.recovery.export.unlocking import PassphraseCandidates
-    from runtime.stores.location import Location
+lazy from hivemind.recovery.export.cluster_check import Findings
+lazy from hivemind.recovery.export.exportable_point import ExportablePoint
+lazy from hivemind.recovery.export.unlocking import PassphraseCandidates
+lazy from runtime.stores.location import Location
 
 _COLUMNS = {"NAME": "name", "KIND": "kind", "TIME": "time", "BYTES": "bytes", "ENCRYPTED": "encrypted"}
 

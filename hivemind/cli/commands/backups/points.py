@@ -1,7 +1,7 @@
 """The ``hivemind backup run``, ``ls``, ``rm``, ``pin`` and ``unpin`` commands, for recovery points."""
 
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -11,9 +11,7 @@ from hivemind.cli.templates.data_loss import add_yes_option, confirm_if_interact
 from hivemind.client.address import path_part
 from hivemind.terminal.notes_and_exit_codes import warn
 from hivemind.terminal.printing import print_in_output_format
-
-if TYPE_CHECKING:
-    from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.client._async.requests import AsyncRequests
 
 _SIZES = {"CONSISTENCY": "consistency", "SIZE": "size", "ADDED": "added"}
 _RESULTS = {"STACK": "stack", "STATUS": "status", "POINT": "point", **_SIZES}

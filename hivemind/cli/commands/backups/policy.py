@@ -1,7 +1,7 @@
 """The ``hivemind backup init``, ``set``, ``passphrase`` and ``disable`` commands, for the backup policy."""
 
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -14,9 +14,7 @@ from hivemind.cli.templates.data_loss import add_yes_option, confirm_if_interact
 from hivemind.client.address import path_part
 from hivemind.terminal.notes_and_exit_codes import warn
 from hivemind.terminal.printing import extract_and_print_warnings, print_in_output_format
-
-if TYPE_CHECKING:
-    from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.client._async.requests import AsyncRequests
 
 _PATH = "/backups/policy"
 _INIT_TIMEOUT_S = 600.0

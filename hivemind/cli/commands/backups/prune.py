@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 from contextlib import aclosing
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -11,9 +11,7 @@ from hivemind.cli.templates.data_loss import add_ignored_yes_option
 from hivemind.terminal.control_escaping import escape_control_sequences
 from hivemind.terminal.notes_and_exit_codes import print_note
 from hivemind.terminal.printing import print_in_output_format
-
-if TYPE_CHECKING:
-    from hivemind.recovery.repository_pruning import PruneResult
+lazy from hivemind.recovery.repository_pruning import PruneResult
 
 
 @click.command()

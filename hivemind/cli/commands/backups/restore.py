@@ -1,7 +1,7 @@
 """The ``backup restore``, ``backup undo`` and ``backup restores`` commands, which restore stacks."""
 
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -18,9 +18,7 @@ from hivemind.client.address import path_part
 from hivemind.terminal.notes_and_exit_codes import exit_with_note_on_ctrl_c, print_note, warn
 from hivemind.terminal.printing import print_in_output_format
 from hivemind.terminal.table import escape_control_characters
-
-if TYPE_CHECKING:
-    from hivemind.client import Client
+lazy from hivemind.client import Client
 
 _COLUMNS = {
     "NUMBER": "number",

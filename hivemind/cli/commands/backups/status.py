@@ -1,7 +1,7 @@
 """The ``hivemind backup status`` command, and the backup section of ``hivemind status``."""
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -12,9 +12,7 @@ from hivemind.deploying.connection import fetch_all_rows
 from hivemind.terminal.control_escaping import escape_control_sequences
 from hivemind.terminal.notes_and_exit_codes import print_note, warn
 from hivemind.terminal.printing import print_in_output_format
-
-if TYPE_CHECKING:
-    from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.client._async.requests import AsyncRequests
 
 CHECK_COLUMNS = {"CHECK": "check_status", "CHECKED": "checked_at"}
 _SUMMARY = {"STACK": "name", "BACKUP": "status", "LAST GOOD": "last_success_at", **CHECK_COLUMNS}

@@ -1,12 +1,10 @@
 """Finds the address from which a new machine downloads Hivemind: the node that the CLI is connected to."""
 
-from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from msgspec import Struct
 
-if TYPE_CHECKING:
-    from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.client._async.requests import AsyncRequests
 
 
 class InstallSource(Struct, frozen=True):

@@ -3,16 +3,14 @@
 import shlex
 import subprocess
 import sys
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from hivemind.cli.commands.cluster.install_source import InstallSource, find_install_source
 from hivemind.cli.connection.session import Session, pass_session
-
-if TYPE_CHECKING:
-    from hivemind.client import Client
-    from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.client import Client
+lazy from hivemind.client._async.requests import AsyncRequests
 
 _LIFETIME = "1h"
 _JOINS_WITHIN_S = 60.0

@@ -8,7 +8,7 @@ original name and key, so that Kubernetes manifests can refer to them as they wo
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -18,9 +18,7 @@ from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.secret_and_config_input import read_file
 from hivemind.cli.specs.short_syntax import parse_key_value
 from hivemind.terminal.printing import print_in_output_format
-
-if TYPE_CHECKING:
-    from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.client._async.requests import AsyncRequests
 
 _COLUMNS = {"NAME": "name", "KEY": "key"}
 _OPTIONS = (

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -20,9 +20,7 @@ from hivemind.cli.specs.short_syntax import parse_key_value
 from hivemind.cli.templates.request_commands import add_list_command, add_request, add_versions_command
 from hivemind.client.address import path_part
 from hivemind.terminal.printing import format_yaml, print_in_output_format
-
-if TYPE_CHECKING:
-    from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.client._async.requests import AsyncRequests
 
 _COLUMNS = {
     "NAME": "name",

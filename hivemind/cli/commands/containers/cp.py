@@ -8,15 +8,13 @@ import tarfile
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple, cast
+from typing import Any, NamedTuple, cast
 
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.client.error_text import is_missing_file
-
-if TYPE_CHECKING:
-    from hivemind.client import Client
+lazy from hivemind.client import Client
 
 _IN_CONTAINER = re.compile(r"(?P<container>[\w][\w./-]*):(?P<path>.*)", re.DOTALL)
 _MAX_SYMLINKS = 40

@@ -2,18 +2,15 @@
 
 import functools
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 import click
+lazy import trio
 
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.client.address import path_part
 from hivemind.system.interruptible import run_interruptible
-
-if TYPE_CHECKING:
-    import trio
-
-    from hivemind.client import Client
+lazy from hivemind.client import Client
 
 _CHUNK_BYTES = 64 * 1024
 _MAX_PORT = 65535

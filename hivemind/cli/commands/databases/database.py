@@ -1,7 +1,7 @@
 """The ``hivemind database`` commands, which inspect, restore and upgrade managed PostgreSQL databases."""
 
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 from msgspec.structs import replace
@@ -20,10 +20,8 @@ from hivemind.terminal.human_formats import format_size
 from hivemind.terminal.notes_and_exit_codes import ExitCode, exit_with_note_on_ctrl_c, print_note, warn
 from hivemind.terminal.printing import extract_and_print_warnings, print_in_output_format
 from hivemind.terminal.table import escape_control_characters
-
-if TYPE_CHECKING:
-    from hivemind.client import Client
-    from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.client import Client
+lazy from hivemind.client._async.requests import AsyncRequests
 
 _COLUMNS = {
     "NAME": "name",

@@ -6,7 +6,7 @@ import re
 import sys
 import time
 from collections.abc import Callable, Iterable, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 from msgspec.structs import replace
@@ -33,9 +33,6 @@ from hivemind.progress.events import print_event
 from hivemind.progress.helm_hook_progress import wait_for_release_hooks
 from hivemind.terminal.notes_and_exit_codes import ExitCode
 from hivemind.terminal.printing import format_yaml, print_in_output_format
-
-if TYPE_CHECKING:
-    pass
 
 _COLUMNS = {
     "NAME": "name",

@@ -5,7 +5,7 @@ import re
 import sys
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -22,9 +22,7 @@ from hivemind.deploying.errors import InvalidInput
 from hivemind.deploying.helm_charts import make_chart_request_fields, pack_chart, send_helm_request
 from hivemind.terminal.notes_and_exit_codes import ExitCode
 from hivemind.terminal.printing import print_in_output_format
-
-if TYPE_CHECKING:
-    from api.formats.helm.charts.chart_archive import Chart
+lazy from api.formats.helm.charts.chart_archive import Chart
 
 _FOUND = {"NAME": "name", "CHART VERSION": "version", "APP VERSION": "app_version", "DESCRIPTION": "description"}
 

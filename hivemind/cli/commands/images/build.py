@@ -3,15 +3,12 @@
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.terminal.printing import print_in_output_format
-
-if TYPE_CHECKING:
-    pass
 
 
 def _parse_name_value_pairs(

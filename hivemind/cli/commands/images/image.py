@@ -1,7 +1,7 @@
 """The ``hivemind image`` commands, which list, pull, untag and prune images."""
 
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -13,10 +13,8 @@ from hivemind.cli.templates.list_view import Row, as_list_command
 from hivemind.cli.templates.request_commands import MULTIPLE_NAMES, run_for_each_name
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.terminal.printing import print_in_output_format
-
-if TYPE_CHECKING:
-    from hivemind.client import Client
-    from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.client import Client
+lazy from hivemind.client._async.requests import AsyncRequests
 
 _COLUMNS = {
     "IMAGE": "image",

@@ -10,16 +10,14 @@ import os
 import re
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from urllib.parse import quote, urlencode
 
 from hivemind.client.http_connection import HttpConnection, Unconnected
 from hivemind.client.http_messages import list_connection_errors
 from hivemind.client.trust import authorities
 from runtime.engine.errors import EngineError, EngineUnavailable, ImageNotFound, ImagePullFailed
-
-if TYPE_CHECKING:
-    from runtime.engine.registry_login import RegistryLogin
+lazy from runtime.engine.registry_login import RegistryLogin
 
 DEFAULT_HOST = "unix:///var/run/docker.sock"
 _SCHEMES = {"unix": "unix", "tcp": "http", "http": "http", "https": "https"}

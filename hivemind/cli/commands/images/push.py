@@ -9,7 +9,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
-from typing import TYPE_CHECKING
+lazy import ssl
 
 import click
 
@@ -21,13 +21,9 @@ from hivemind.deploying.connection import fetch_all_rows
 from hivemind.terminal.notes_and_exit_codes import print_note
 from hivemind.terminal.printing import print_in_output_format
 from runtime.registry.messages import LOOPBACK_HEADER, TOKEN_USER
-
-if TYPE_CHECKING:
-    import ssl
-
-    from hivemind.client import Credentials
-    from hivemind.client._async.requests import AsyncRequests
-    from runtime.engine.registry_login import RegistryLogin
+lazy from hivemind.client import Credentials
+lazy from hivemind.client._async.requests import AsyncRequests
+lazy from runtime.engine.registry_login import RegistryLogin
 
 _REMOTE_ENGINE_HINT = """
 The engine does not reach this command: it is on another machine, or in a virtual one. Run the command there, or use

@@ -3,7 +3,6 @@
 from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager
 from functools import partial
-from typing import TYPE_CHECKING
 
 import httpx2
 import trio
@@ -12,9 +11,7 @@ from anyio.from_thread import start_blocking_portal
 from hivemind.client.trust import trusted_by_clients_of
 from runtime.registry.http import serve_connection
 from runtime.registry.messages import Bytes, RegistryRequest, RegistryResponse, error_response
-
-if TYPE_CHECKING:
-    from hivemind.client import Credentials
+lazy from hivemind.client import Credentials
 
 _PORT = 4486
 """The preferred port. It is fixed because the engine remembers, by host and port, which layers a registry has."""

@@ -2,7 +2,7 @@
 
 import time
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -18,9 +18,7 @@ from hivemind.progress.diagnosis import describe_alert_with_advice
 from hivemind.progress.root_cause import describe_alert_group, group_alerts_by_root_cause
 from hivemind.terminal.notes_and_exit_codes import ExitCode
 from hivemind.terminal.printing import print_in_output_format
-
-if TYPE_CHECKING:
-    from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.client._async.requests import AsyncRequests
 
 _COLUMNS = {
     "ID": "id",

@@ -4,17 +4,15 @@ import json
 import re
 import time
 from contextlib import aclosing
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.terminal.printing import format_yaml, print_in_output_format
 from hivemind.terminal.table import escape_control_characters
-
-if TYPE_CHECKING:
-    from hivemind.client import Client
-    from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.client import Client
+lazy from hivemind.client._async.requests import AsyncRequests
 
 _EVENT_ID = re.compile(r"\w+\.\d+\.\d+")
 

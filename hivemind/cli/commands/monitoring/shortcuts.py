@@ -4,7 +4,7 @@ import json
 import re
 import time
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -16,9 +16,7 @@ from hivemind.cli.templates.logs import LogSource, add_log_options, print_merged
 from hivemind.cli.templates.request_commands import MULTIPLE_NAMES, run_for_each_name
 from hivemind.client.address import path_part
 from hivemind.terminal.human_formats import format_size
-
-if TYPE_CHECKING:
-    from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.client._async.requests import AsyncRequests
 
 _KINDS = {
     "app": "/apps",

@@ -4,7 +4,7 @@ import re
 import sys
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 from msgspec.structs import replace
@@ -22,10 +22,8 @@ from hivemind.deploying.connection import fetch_all_rows
 from hivemind.terminal.control_escaping import escape_control_sequences
 from hivemind.terminal.notes_and_exit_codes import ExitCode, print_note
 from hivemind.terminal.printing import print_in_output_format
-
-if TYPE_CHECKING:
-    from hivemind.client import Client, Response
-    from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.client import Client, Response
+lazy from hivemind.client._async.requests import AsyncRequests
 
 _CONTAINER = re.compile(r".+[.-]\d+(\.[0-9a-f]{10})?")
 _MAX_LISTED_ALERTS = 5

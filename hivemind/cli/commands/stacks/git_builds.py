@@ -1,6 +1,6 @@
 """Finds and waits for the build of a git stack, which precedes its deploy and may fail without one."""
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -8,9 +8,7 @@ from hivemind.cli.connection.session import Session
 from hivemind.client.address import path_part
 from hivemind.client.errors import ApiError
 from hivemind.terminal.notes_and_exit_codes import print_note
-
-if TYPE_CHECKING:
-    from hivemind.client import Client
+lazy from hivemind.client import Client
 
 Entry = dict[str, Any]
 

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 from msgspec.structs import replace
@@ -51,10 +51,8 @@ from hivemind.terminal.control_escaping import escape_control_sequences
 from hivemind.terminal.failure_impact import print_failure_impact
 from hivemind.terminal.notes_and_exit_codes import print_note, warn
 from hivemind.terminal.printing import extract_and_print_warnings, format_status, print_in_output_format
-
-if TYPE_CHECKING:
-    from api.formats.compose.loader.loading import Project
-    from hivemind.client._async.requests import AsyncRequests
+lazy from api.formats.compose.loader.loading import Project
+lazy from hivemind.client._async.requests import AsyncRequests
 
 _COLUMNS = {
     "NAME": "name",

@@ -1,7 +1,7 @@
 """The ``hivemind volume update`` and ``volume promote`` commands, and the flags for volume replication."""
 
 import sys
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -14,10 +14,8 @@ from hivemind.cli.templates.list_view import Row
 from hivemind.client.address import path_part
 from hivemind.terminal.notes_and_exit_codes import ExitCode, exit_with_note_on_ctrl_c, print_note, warn
 from hivemind.terminal.printing import extract_and_print_warnings, print_in_output_format
-
-if TYPE_CHECKING:
-    from hivemind.client import Client
-    from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.client import Client
+lazy from hivemind.client._async.requests import AsyncRequests
 
 add_replication_options = combine_options(
     (

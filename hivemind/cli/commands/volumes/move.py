@@ -1,6 +1,6 @@
 """The ``hivemind volume move`` command, which moves a volume to another node and shows the progress."""
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -11,10 +11,8 @@ from hivemind.client.address import path_part
 from hivemind.client.errors import ApiError, ClientError
 from hivemind.terminal.notes_and_exit_codes import print_note
 from hivemind.terminal.printing import extract_and_print_warnings, print_in_output_format
-
-if TYPE_CHECKING:
-    from hivemind.client import Client
-    from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.client import Client
+lazy from hivemind.client._async.requests import AsyncRequests
 
 _FIRST_POLL_DELAY_S = 0.3
 

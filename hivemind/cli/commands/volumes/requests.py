@@ -1,14 +1,12 @@
 """Helpers for long-running API requests that copy volume data, and respond only when the copy is complete."""
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from hivemind.cli.inputs.secret_options import secret_file_option
 from hivemind.system.secret_files import read_passphrase
-
-if TYPE_CHECKING:
-    from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.client._async.requests import AsyncRequests
 
 _TIMEOUT_S = 7 * 86400.0
 """The request timeout, which replaces the client's default of 30 s.

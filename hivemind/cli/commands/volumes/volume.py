@@ -5,7 +5,7 @@ import time
 from collections.abc import Sequence
 from itertools import takewhile
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -33,10 +33,8 @@ from hivemind.system.secret_files import list_passphrase_candidates
 from hivemind.terminal.human_formats import format_size
 from hivemind.terminal.notes_and_exit_codes import warn
 from hivemind.terminal.printing import extract_and_print_warnings, print_in_output_format
-
-if TYPE_CHECKING:
-    from hivemind.client import Client
-    from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.client import Client
+lazy from hivemind.client._async.requests import AsyncRequests
 
 _STOP_TIMEOUT_S, _PAUSE_S = 30.0, 0.5
 """How long `volume delete` waits for containers that are stopping, and the delay between its retries."""
