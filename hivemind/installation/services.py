@@ -6,6 +6,7 @@ ends of a call run different versions by design, so fields may only be added, an
 
 from __future__ import annotations
 
+import re
 from enum import StrEnum
 
 from msgspec import Struct
@@ -81,6 +82,20 @@ class Installation(Struct, frozen=True, kw_only=True):
     obstacle: str = ""
     swap: Swap | None = None
     installed_at_s: float | None = None
+
+    @property
+    def release(self) -> tuple[int, ...]:
+        """The numbers at the start of `version`, such as (0, 10, 0) for "0.10.0.dev1"."""
+        numbers = re.match(r"\d+(\.\d+)*", self.version)
+        return tuple(map(int, numbers[0].split("."))) if numbers else ()
+
+    @property
+    def can_unpack_this_version(self) -> bool:
+        """Whether the node's daemon can unpack the archive of this version, which needs Python 3.15.
+
+        Daemons before 0.10.0 unpack an archive for the Python that they run on, and do not report its version.
+        """
+        return self.release >= (0, 10)
 
 
 class SwapRequest(Struct, frozen=True, kw_only=True):

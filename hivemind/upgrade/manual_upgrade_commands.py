@@ -30,6 +30,13 @@ def explain_manual_upgrade(
         why = "its version is too old to upgrade itself; for packages and containers, see `hivemind help upgrading`"
         return why, install_command
     match installed.method:
+        case Method.SCRIPT if not installed.can_unpack_this_version:
+            # Its obstacle is left out: the script has its own checks, and replaces a Python that was removed.
+            why = (
+                f"version {installed.version} cannot install the Python that {version} needs; run the install script"
+                " on it once, or repeat `hivemind cluster upgrade` with `--ssh root`"
+            )
+            return why, install_command
         case Method.SCRIPT:
             return installed.obstacle, install_command
         case Method.DEB:

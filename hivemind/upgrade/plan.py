@@ -1,7 +1,6 @@
 """Plan a cluster upgrade: find the newest version, check for blockers, and order the nodes. Does no I/O."""
 
 import math
-import re
 from collections.abc import Iterable, Iterator, Mapping
 
 from msgspec import Struct
@@ -47,7 +46,7 @@ def choose_newest_version_node(survey: ClusterInventory, preferred: str) -> str:
     for _, each in survey.list_known_installations():
         first_s[each.digest] = min(first_s.get(each.digest, math.inf), _get_installed_at_s(each))
     ranks = {
-        node_id: (*_make_version_sort_key(each), first_s[each.digest])
+        node_id: (each.feature_level, each.release, first_s[each.digest])
         for node_id, each in survey.list_known_installations()
     }
     if not ranks:
@@ -62,11 +61,6 @@ def choose_newest_version_node(survey: ClusterInventory, preferred: str) -> str:
             " source with `hivemind cluster upgrade --from NODE`"
         )
     return preferred if digests.get(preferred) == digests[newest[0]] else newest[0]
-
-
-def _make_version_sort_key(installed: Installation) -> tuple[int, tuple[int, ...]]:
-    release = re.match(r"\d+(\.\d+)*", installed.version)
-    return installed.feature_level, tuple(map(int, release[0].split("."))) if release else ()
 
 
 def _get_installed_at_s(installed: Installation) -> float:
@@ -136,6 +130,11 @@ def order_nodes_for_upgrade(node_ids: Iterable[str], survey: ClusterInventory) -
     return sorted(node_ids, key=lambda node_id: (node_id == survey.leader, node_id in survey.voters, node_id))
 
 
+def is_ready_for_install_script(installed: Installation | None) -> bool:
+    """Return whether the install script would upgrade a node with a trial, after moving its replicated volumes."""
+    return installed is not None and installed.method is Method.SCRIPT and not installed.obstacle
+
+
 def plan_node_upgrades(survey: ClusterInventory, program: Installation, install_command: str) -> list[NodeUpgrade]:
     """Return the planned action for each responding node in an upgrade to `program`."""
     planned = []
@@ -144,7 +143,7 @@ def plan_node_upgrades(survey: ClusterInventory, program: Installation, install_
         message = command = ""
         if installed is not None and installed.digest == program.digest:
             status = NodeUpgradeStatus.CURRENT
-        elif installed is not None and installed.method is Method.SCRIPT and not installed.obstacle:
+        elif installed is not None and is_ready_for_install_script(installed) and installed.can_unpack_this_version:
             status = NodeUpgradeStatus.WAITING
         else:
             status = NodeUpgradeStatus.MANUAL

@@ -194,7 +194,7 @@ class Upgrader:
             started_at=format_utc(clock.now_s()),
             warnings=[
                 *plan.list_leader_outage_warnings(survey, nodes),
-                *volume_reports.list_handover_warnings(survey.state, nodes),
+                *volume_reports.list_handover_warnings(survey, nodes),
             ],
             nodes=nodes,
         )

@@ -14,6 +14,7 @@ from hivemind.lifecycle.writer_handover import (
     explain_handover_blocker,
     list_groups_that_fail_over,
 )
+from hivemind.upgrade.plan import ClusterInventory, is_ready_for_install_script
 
 
 def list_handover_blockers(state: State, node_id: str) -> Iterator[str]:
@@ -23,19 +24,27 @@ def list_handover_blockers(state: State, node_id: str) -> Iterator[str]:
             yield describe_refused_upgrade(state, group, problem)
 
 
-def list_handover_warnings(state: State, planned: Iterable[NodeUpgrade]) -> Iterator[str]:
+def list_handover_warnings(survey: ClusterInventory, planned: Iterable[NodeUpgrade]) -> Iterator[str]:
     """Yield a message for each volume that has to move during the planned upgrade."""
+    state = survey.state
     for node in planned:
+        if node.status is NodeUpgradeStatus.CURRENT:
+            continue
         for group in list_groups_that_fail_over(state, node.node_id):
-            if node.status is NodeUpgradeStatus.MANUAL:
+            if not is_ready_for_install_script(survey.installations[node.node_id]):
                 argument = format_for_command(group.volumes[0], group.namespace)
                 yield (
                     f"before you upgrade node {node.node_id}, run `hivemind volume move {argument}"
                     f" {group.mirror_ids[0]}`: otherwise a new version that does not start can lose writes"
                 )
-            elif node.status is NodeUpgradeStatus.WAITING and (problem := explain_handover_blocker(state, group)):
+            elif problem := explain_handover_blocker(state, group):
                 yield describe_refused_upgrade(state, group, problem)
-            elif node.status is NodeUpgradeStatus.WAITING:
+            elif node.status is NodeUpgradeStatus.MANUAL:
+                yield (
+                    f"the install script first moves {describe_volume(group)} off node {node.node_id}, which restarts"
+                    " its apps"
+                )
+            else:
                 yield f"{describe_volume(group)} first moves off node {node.node_id}, which restarts its apps"
 
 

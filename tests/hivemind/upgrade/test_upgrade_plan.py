@@ -22,7 +22,7 @@ FACTS = NodeFacts(address="fd00::1", api_port=4483, peer_port=7946, architecture
 def make_installation(digest: str, *, at_s: float | None = None, **fields: Any) -> Installation:
     swap = None if at_s is None else Swap(state=SwapState.CONFIRMED, digest=digest, began_at_s=at_s)
     return replace(
-        Installation(method=Method.SCRIPT, version="0.9.0", digest=digest, feature_level=4, swap=swap), **fields
+        Installation(method=Method.SCRIPT, version="0.10.0", digest=digest, feature_level=4, swap=swap), **fields
     )
 
 
@@ -43,7 +43,7 @@ def make_inventory(
     ("newer", "older"),
     [
         (make_installation("new", feature_level=5), make_installation("old", at_s=9, version="1.0")),
-        (make_installation("new", version="0.10.0"), make_installation("old", at_s=9)),
+        (make_installation("new"), make_installation("old", at_s=9, version="0.9.0")),
         (make_installation("new", at_s=2), make_installation("old", at_s=1)),
         (make_installation("new", at_s=2), make_installation("old")),
         (
@@ -116,13 +116,24 @@ def test_a_node_that_cannot_upgrade_gets_a_reason_and_its_command(method: Method
         node.command
         == {
             Method.SCRIPT: "curl -fsSk --pinnedpubkey sha256//a+b= 'https://[fd00::1]:4483/install' | sh",
-            Method.DEB: "apt install --reinstall ./hivemind_0.9.0_arm64.deb",
-            Method.UV: "uv tool install --force ./hivemind-0.9.0-py3-none-any.whl && systemctl restart hivemind",
+            Method.DEB: "apt install --reinstall ./hivemind_0.10.0_arm64.deb",
+            Method.UV: "uv tool install --force ./hivemind-0.10.0-py3-none-any.whl && systemctl restart hivemind",
             Method.CONTAINER: "docker stop hivemind && docker rm hivemind",
             Method.CLONE: "git pull",
             Method.OTHER: "",
         }[method]
     )
+
+
+@pytest.mark.parametrize(
+    ("version", "status"),
+    [("0.8.0", "manual"), ("0.9.0", "manual"), ("unknown", "manual"), ("0.10.0.dev1", "waiting"), ("1.0", "waiting")],
+)
+def test_a_node_before_0_10_needs_the_install_script(version: str, status: str) -> None:
+    found = make_inventory(a=make_installation("old", version=version))
+    (node,) = plan.plan_node_upgrades(found, make_installation("new"), "curl | sh")
+    is_manual = status == "manual"
+    assert (node.status, node.command == "curl | sh", "Python" in node.message) == (status, is_manual, is_manual)
 
 
 def test_the_restart_of_the_only_voter_is_announced() -> None:

@@ -52,6 +52,25 @@ def test_an_upgrade_that_rolls_back_slowly_causes_no_volume_failover(volume: Rep
     assert json.loads(volume.run("volume", "kept", "ls", "-o", "json")) == []
 
 
+def test_a_writer_that_runs_0_9_keeps_its_volume_and_gets_the_install_command(
+    volume: Replicated, machines: Machines
+) -> None:
+    cluster, writer, replicas = volume.cluster, volume.cluster.node(2), list_replicas(volume)
+    machines[2].change(version="0.9.0")
+
+    report = upgrade(cluster, 1, code=1)
+    assert (report["status"], get_node_statuses(report)[writer.name]) == ("incomplete", "manual")
+    assert report["nodes"][-1]["command"].endswith("/install | sh")
+    assert report["warnings"] == [
+        f"the install script first moves volume default/data off node {writer.name}, which restarts its apps"
+    ]
+    assert (machines.swaps, volume.read()["writer"], list_replicas(volume)) == ([], writer.name, replicas)
+
+    machines[2].change(obstacle="systemd does not run its daemon")
+    (warning,) = upgrade(cluster, 1, "--dry-run")["warnings"]
+    assert "run `hivemind volume move" in warning
+
+
 def test_a_writer_that_cannot_move_is_upgraded_only_after_the_advised_command(
     volume: Replicated, machines: Machines, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -233,7 +233,7 @@ def test_package_installs_are_reported_and_released_versions_are_upgraded_over_s
 
     done = cluster.cli(1, "cluster", "upgrade")
     assert done.returncode == 1
-    assert "# apt install --reinstall ./hivemind_0.1.0_" in done.stdout
+    assert "# apt install --reinstall ./hivemind_0.10.0_" in done.stdout
     assert f"{cluster.node(1).address}:4483/install | sh" in done.stdout
     assert "Backup of the state" in done.stdout
 

@@ -27,7 +27,7 @@ class Machine:
     """
 
     def __init__(self, swaps: list[tuple[str, str]]) -> None:
-        self.installed = Installation(method=Method.SCRIPT, version="0.1.0", digest=OLD, feature_level=LEVEL)
+        self.installed = Installation(method=Method.SCRIPT, version="0.10.0", digest=OLD, feature_level=LEVEL)
         self.outcome = "confirmed"
         self.down_s = 2.0
         self.is_released = False

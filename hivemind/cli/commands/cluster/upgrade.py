@@ -1,7 +1,7 @@
 """The ``hivemind cluster upgrade`` command, which rolls out one node's Hivemind version to all nodes."""
 
 import sys
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -9,9 +9,9 @@ from hivemind.cli.connection.session import Session, pass_session
 from hivemind.client import ApiError
 from hivemind.terminal.notes_and_exit_codes import ExitCode, warn
 from hivemind.terminal.printing import print_in_output_format
-
-if TYPE_CHECKING:
-    from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.cli.commands.cluster.upgrade_by_ssh import upgrade_by_ssh
+lazy from hivemind.cli.waits.upgrade_progress import follow_upgrade
+lazy from hivemind.client._async.requests import AsyncRequests
 
 _PATH = "/cluster/upgrade"
 _COLUMNS = {"NODE": "node_id", "STATUS": "status", "INSTALLED BY": "method", "PROGRAM BEFORE": "program"}
@@ -25,9 +25,7 @@ _COLUMNS = {"NODE": "node_id", "STATUS": "status", "INSTALLED BY": "method", "PR
 @click.option("--detach", "-d", is_flag=True, help="Return once the upgrade has started.")
 @click.option("--status", is_flag=True, help="Only show the current or last upgrade.")
 @click.option("--cancel", is_flag=True, help="Stop the upgrade after the current node.")
-@click.option(
-    "--ssh", metavar="USER", help="Log in as USER to nodes whose version is too old to be upgraded by another node."
-)
+@click.option("--ssh", metavar="USER", help="Log in as USER to run the install script on nodes older than 0.10.0.")
 @click.option("--sudo", is_flag=True, help="With --ssh: become root with passwordless sudo.")
 @pass_session
 def upgrade(
@@ -44,8 +42,8 @@ def upgrade(
 
     Install the new version on one machine first. This command backs up the cluster's state, then upgrades one node at a
     time, the leader last. Containers keep running, except that replicated volumes first move to another node with their
-    apps. If a node does not come back, it is rolled back and the upgrade stops. For nodes installed from a package or
-    in a container, it prints the command to run.
+    apps. If a node does not come back, it is rolled back and the upgrade stops. For nodes older than 0.10.0, and for
+    those installed from a package or in a container, it prints the command to run.
 
     The upgrade continues after Ctrl-C. Run the command again to follow it, or to resume after a failure. Exits 1 unless
     all nodes end up upgraded.
@@ -71,14 +69,9 @@ def upgrade(
     if follows:
         _print_upgrade_heading(found, err=session.output != "table")
         found = _follow_upgrade_progress(session, found)
-    if ssh is not None and found["status"] == "incomplete":
-        from hivemind.cli.commands.cluster.upgrade_by_ssh import upgrade_by_ssh
-
-        if upgrade_by_ssh(session, found["source"], ssh, sudo=sudo):
-            # Start another upgrade, which waits for the last node's trial period and finds any remaining nodes.
-            found = _follow_upgrade_progress(
-                session, session.ask(lambda client: _start_upgrade(client, found["source"]))
-            )
+    if ssh is not None and found["status"] == "incomplete" and upgrade_by_ssh(session, found["source"], ssh, sudo=sudo):
+        # Start another upgrade, which waits for the last node's trial period and finds any remaining nodes.
+        found = _follow_upgrade_progress(session, session.ask(lambda client: _start_upgrade(client, found["source"])))
     _print_upgrade_report(session, found, has_heading=not follows)
     if found["status"] not in ("running", "completed") and not (cancel and found["status"] == "cancelled"):
         sys.exit(ExitCode.GENERAL)
@@ -108,9 +101,6 @@ async def _get_or_start_upgrade(client: AsyncRequests, source: str | None) -> di
 
 
 def _follow_upgrade_progress(session: Session, running: dict[str, Any]) -> dict[str, Any]:
-    # Imported lazily, because trio and the progress bar are slow to import.
-    from hivemind.cli.waits.upgrade_progress import follow_upgrade
-
     try:
         return follow_upgrade(session, running)
     except KeyboardInterrupt:

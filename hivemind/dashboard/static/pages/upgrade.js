@@ -72,7 +72,7 @@ function UpgradeDialog({ close }) {
   const startable = shown?.status === "planned" && shown.nodes.some((/** @type {any} */ node) => node.status !== "current");
   const start = () => act(() => post("/cluster/upgrade", { source: shown.source }));
   return html`<${Dialog} title="Upgrade the cluster" wide close=${close}>
-    <p>Install the new version on one node first. The others are then upgraded one at a time, the leader last, while containers keep running. Apps with replicated volumes first restart on another node. A node that does not come back is rolled back.</p>
+    <p>Install the new version on one node first. The others are then upgraded one at a time, the leader last, while containers keep running. Apps with replicated volumes first restart on another node. A node that does not come back is rolled back. A node marked manual is skipped: run its command on that machine.</p>
     ${shown ? html`<${Report} upgrade=${shown} />` : busy && html`<${Loading} />`}
     ${shown?.status === "planned" && !startable && html`<p>All nodes run the same version.</p>`}
     ${last && (!shown || shown.status === "planned") && html`<h3>Last upgrade</h3><${Report} upgrade=${last} />`}
