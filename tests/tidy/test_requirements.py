@@ -61,7 +61,8 @@ def test_python_lock_files_have_only_hashed_releases() -> None:
 def test_lock_files_for_the_same_environment_pin_the_same_releases() -> None:
     """Otherwise users would get other releases than the tests use."""
     others = set().union(*(read_releases(LOCKS / f"{name}.txt") for name in ("program", "build", "compiled", "uv")))
-    assert {name for name, _ in others - read_releases(ALL)} == {"setuptools"}, "run ./scripts/lock"
+    only_for_compiling = {"setuptools", "immutables", "thriftpy2", "ijson", "ply"}
+    assert {name for name, _ in others - read_releases(ALL)} == only_for_compiling, "run ./scripts/lock"
 
 
 @pytest.mark.parametrize("manifest", sorted(LOCKS.glob("*/package.json")), ids=lambda path: path.parent.name)
