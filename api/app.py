@@ -99,8 +99,6 @@ class Api:
     @cached_property
     def _sockets(self) -> SocketApp:
         """The WebSocket application, created on first use because Quart, with Flask and Jinja, takes 5 MiB."""
-        from api.socket_app import SocketApp
-
         return SocketApp(self, self.dispatcher, self._socket_routes, self._admit_websocket)
 
     def test_client(self) -> TestClientProtocol:

@@ -2,15 +2,14 @@
 
 import gc
 
+lazy from hivemind import package_import_priority
+lazy from hivemind.cli.main import main as run
+
 
 def main() -> None:
     # Commands are short-lived and create little garbage, but garbage collection would take a fifth of their run time.
     gc.set_threshold(100_000)
-    from hivemind import package_import_priority
-
     package_import_priority.install_finder()
-    from hivemind.cli.main import main as run
-
     try:
         run()
     finally:

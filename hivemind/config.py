@@ -25,6 +25,7 @@ from hivemind.settings import DEFAULT_PEER_PORT, FIRST_START_SETTINGS, MIN_SECRE
 from hivemind.system.advertise_address import own_address
 from hivemind.system.secret_files import BadSecretFile, read_secret_file
 from runtime.ssrf_protection import Network
+lazy from hivemind.peer import identity
 
 
 class ConfigError(Exception):
@@ -328,9 +329,6 @@ def _build_config(values: dict[str, Any]) -> DaemonConfig:
 
 
 def has_identity(data_dir: Path) -> bool:
-    # Imported lazily, so that other commands do not pay for importing cryptography.
-    from hivemind.peer import identity
-
     return os.path.exists(data_dir / identity.FOLDER / identity.FILE)
 
 

@@ -7,6 +7,7 @@ import struct
 import sys
 from contextlib import suppress
 from pathlib import Path
+lazy import ctypes
 
 _AT_FDCWD = -100
 _STATX_BTIME = 0x800
@@ -45,8 +46,6 @@ def read_file_identity(path: Path) -> str:
 
 def _read_linux_birth_time_ns(path: Path) -> int:
     """Return the birth time that statx(2) reports, or 0. Python's `os.stat` omits it on Linux."""
-    import ctypes
-
     statx, result = getattr(ctypes.CDLL(None), "statx", None), ctypes.create_string_buffer(_STATX_SIZE)
     if statx is None or statx(_AT_FDCWD, os.fsencode(path), 0, _STATX_BTIME, result) != 0:
         return 0

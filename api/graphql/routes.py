@@ -10,6 +10,8 @@ from api.http.errors import InvalidRequest
 from api.http.responses import JSON, RawResponse, encode
 from api.resources.route import Route
 from consensus.authorization.access import Access, RequiredPermission
+lazy from api.graphql.execution import AnswerTooLarge, Rejected, Request, execute, parse_and_validate
+lazy from api.graphql.socket import PROTOCOL, GraphQLSession
 
 
 class GraphQLBody(Struct, frozen=True):
@@ -39,8 +41,6 @@ class GraphQLAnswer(Struct, frozen=True):
 
 async def graphql(call: Call) -> RawResponse:
     """Execute a GraphQL query."""
-    from api.graphql.execution import AnswerTooLarge, Rejected, Request, execute, parse_and_validate
-
     body = await call.decode_body(GraphQLBody)
     try:
         prepared = parse_and_validate(Request(body.query, body.variables, body.operationName))
@@ -55,8 +55,6 @@ async def graphql(call: Call) -> RawResponse:
 
 async def graphql_socket(call: SocketCall) -> None:
     """Run GraphQL queries and subscriptions, with the subprotocol graphql-transport-ws."""
-    from api.graphql.socket import PROTOCOL, GraphQLSession
-
     protocols = call.headers.get("sec-websocket-protocol", "").split(",")
     if PROTOCOL not in map(str.strip, protocols):
         raise InvalidRequest(f"header Sec-WebSocket-Protocol: expected {PROTOCOL}")

@@ -55,6 +55,7 @@ from consensus.queries.stacks.stack_history import describe_deploys_lost_by_rest
 from consensus.queries.volumes.architecture_warnings import find_architecture, warn_of_cross_architecture_restore
 from consensus.store.state import State
 from runtime.backups.clusters.cluster_choice import read_cluster_choice
+lazy from api.restores.advance_warnings import warn_about_lost_nodes, warn_about_newer_data, warn_if_stack_cannot_start
 
 _VOLUME_CHECK_TIMEOUT_S = 10.0
 _REPLACE_DATA = RequiredPermission(Access.OPERATE, "volumes:update")
@@ -273,8 +274,6 @@ async def admit_and_commit_restore(
     Returns the row, and the changes that its swap (the final replacement of objects and data) would make. `stored`
     lists the images that the recovery point contains.
     """
-    from api.restores.advance_warnings import warn_about_lost_nodes, warn_about_newer_data, warn_if_stack_cannot_start
-
     authorise_restore(call, row.stack)
     row = leave_shared_folders(call.state, row)
     for each in row.volumes:

@@ -31,6 +31,7 @@ from consensus.authorization.access import VIEW_ENV, Access
 from consensus.commands import DeleteCatalogSource, SetCatalogSource
 from consensus.model.catalog_source import CatalogSource
 from consensus.model.namespace import Name
+lazy from api.stacks.catalog import image_upgrade, installing, sources, templates
 
 _SOURCE = Parameter("source", description="the only source to look in; by default all")
 _REFRESH = Parameter("refresh", Kind.BOOLEAN, "check the registries now; by default, results are cached for 6 hours")
@@ -38,8 +39,6 @@ _REFRESH = Parameter("refresh", Kind.BOOLEAN, "check the registries now; by defa
 
 async def search_templates(call: Call) -> Response:
     """Search for templates. The first request fetches the public collections."""
-    from api.stacks.catalog import sources, templates
-
     catalog, only, category = (
         call.services.get_or_create_singleton(sources.TemplateCache),
         _read_source_parameter(call),
@@ -61,16 +60,12 @@ async def get_template(call: Call) -> Response:
 
     The response lists its variables and images, and the node access, ports and external volumes that it requires.
     """
-    from api.stacks.catalog import installing, sources
-
     reference = "/".join(filter(None, (_read_source_parameter(call), call.path["template_name"])))
     template = await call.services.get_or_create_singleton(sources.TemplateCache).find_template(call, reference)
     return Response(await installing.describe_template(call, template))
 
 
 def _read_source_parameter(call: Call) -> str:
-    from api.stacks.catalog import sources
-
     name, known = call.query.text(_SOURCE.name) or "", [each.name for each in sources.list_sources(call)]
     if name and name not in known:
         raise InvalidRequest(f"source: expected one of the sources ({', '.join(known) or 'none'}), got {name!r}")
@@ -82,36 +77,26 @@ async def install_template(call: Call) -> Response:
 
     An update keeps the stack's passwords and the user's changes.
     """
-    from api.stacks.catalog import installing
-
     return Response(await installing.install(call, await call.decode_body(TemplateInstallBody)))
 
 
 async def list_template_stacks(call: Call) -> Response:
     """List the stacks installed from templates, and whether newer templates or images are available."""
-    from api.stacks.catalog import installing
-
     return Response(await installing.list_template_stacks(call, refresh=bool(call.query.boolean(_REFRESH.name))))
 
 
 async def upgrade_template_stack(call: Call) -> Response:
     """Upgrade a stack installed from a template to the newest images of its tags. Its settings are unchanged."""
-    from api.stacks.catalog import image_upgrade
-
     return Response(await image_upgrade.upgrade(call, await call.decode_body(TemplateUpgradeBody)))
 
 
 async def list_catalog_sources(call: Call) -> Response:
     """List the sources of the catalogue."""
-    from api.stacks.catalog import sources
-
     return Response(CatalogSourcesAnswer(list(map(sources.describe_source, sources.list_sources(call)))))
 
 
 async def set_catalog_source(call: Call) -> Response:
     """Add a template source, or update it to the newest commit. Installed stacks are unchanged."""
-    from api.stacks.catalog import sources
-
     body, name = await call.decode_body(CatalogSourceBody), call.path["source_name"]
     try:
         msgspec.convert(name, Name)
@@ -129,8 +114,6 @@ async def set_catalog_source(call: Call) -> Response:
 
 async def remove_catalog_source(call: Call) -> Response:
     """Remove a template source, including a public one. Stacks installed from it are kept."""
-    from api.stacks.catalog import sources
-
     name = call.path["source_name"]
     if all(each.name != name for each in sources.list_sources(call)):
         raise NotFound(f"there is no source {name!r}")

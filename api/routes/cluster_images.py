@@ -34,6 +34,7 @@ from consensus.model.node import NodeStatus
 from consensus.model.secret_references import PREFIX, mask_secret_values
 from consensus.store.state import State
 from runtime.engine.image_build import BuildCredentials, BuildEvent, BuildOptions, BuildRequest, ImageName
+lazy from api.stacks.build_secret_values import add_secrets_digest, list_build_database_passwords
 
 BUILD_EVENTS_MEDIA_TYPE = "application/x-ndjson"
 _MAX_LINE_BYTES = 2 * 1024**2
@@ -126,8 +127,6 @@ async def build(call: Call) -> StreamedResponse:
     also requires the permission `apps:update`. If the build argument `HIVEMIND_BUILD_SECRETS` is given, it is set to a
     keyed digest of the secrets, so that a changed secret reruns the steps after its declaration.
     """
-    from api.stacks.build_secret_values import add_secrets_digest
-
     builder, pieces = call.deps.builder, _BuildBodyReader(call.upload_chunks)
     fields = {
         "namespace": call.query.text("namespace") or DEFAULT,
@@ -160,8 +159,6 @@ async def build(call: Call) -> StreamedResponse:
 
 def _substitute_secret_variables(call: Call, request: BuildRequest) -> tuple[BuildRequest, list[str]]:
     """Substitute the values of secret variables into the request, and return it with warnings. Raises ApiError."""
-    from api.stacks.build_secret_values import list_build_database_passwords
-
     texts, namespace = list_substitutable_fields(request), request.namespace
     # Builds without references must not depend on the stack's settings being readable.
     has_references = PREFIX.encode() in encode(texts)

@@ -53,6 +53,7 @@ from consensus.model.task import Task, TaskState
 from consensus.model.workload import WorkloadSpec
 from consensus.store import secondary_indexes
 from runtime.container_access import GatewayError, LogLine, LogSearch
+lazy from api.containers.masked_logs import MaskedLogReader
 
 MAX_LOG_BYTES = 8 * 1024 * 1024
 LAST_CHECK_WAIT_S = 1.0
@@ -266,8 +267,6 @@ def _format_logs_response(call: Call, lines: list[LogLine], left_out: int) -> Re
 
 def _choose_log_reader(call: Call) -> LogReader:
     """Return a log reader that masks secrets, except in namespaces where the client can read them anyway."""
-    from api.containers.masked_logs import MaskedLogReader
-
     trusted = [call.identity.get_allowed_namespaces(each) for each in (VIEW_ENV, _EXEC)]
     return MaskedLogReader(
         call.deps.containers,

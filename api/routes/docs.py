@@ -8,6 +8,8 @@ from api.dispatch.websocket_routes import SocketRoute
 from api.http.responses import JSON, RawResponse, encode
 from api.resources.route import Route, RouteTable
 from consensus.authorization.access import Access
+lazy from api.openapi.document import build_openapi_document
+lazy from api.openapi.html_page import render
 
 
 def make_routes(sockets: tuple[SocketRoute, ...]) -> tuple[Route[Call], ...]:
@@ -15,8 +17,6 @@ def make_routes(sockets: tuple[SocketRoute, ...]) -> tuple[Route[Call], ...]:
 
     @lru_cache(maxsize=4)
     def _document(table: RouteTable[Any], version: str) -> dict[str, Any]:
-        from api.openapi.document import build_openapi_document
-
         return build_openapi_document(table.routes, version=version, sockets=sockets)
 
     @lru_cache(maxsize=4)
@@ -25,8 +25,6 @@ def make_routes(sockets: tuple[SocketRoute, ...]) -> tuple[Route[Call], ...]:
 
     @lru_cache(maxsize=4)
     def _page(table: RouteTable[Any], version: str) -> bytes:
-        from api.openapi.html_page import render
-
         return render(_document(table, version)).encode()
 
     async def get_openapi(call: Call) -> RawResponse:

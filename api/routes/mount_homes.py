@@ -36,6 +36,7 @@ from consensus.store.name_resolution import find_or_make_row_key
 from consensus.store.tables import list_keys
 from runtime.volumes.gateway import LIST_FILES, FileRequest
 from runtime.volumes.results import PathMissing, PathRefused, VolumeNotHere, VolumeUnreachable
+lazy from api.stacks.mounts.resolving import resolve_project_mounts
 
 
 class BindSourceBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -70,8 +71,6 @@ async def resolve_mounts(call: Call) -> Response:
 
     The response is 409, with `next_steps`, if a deploy would strand or split written data.
     """
-    from api.stacks.mounts.resolving import resolve_project_mounts
-
     body = await call.decode_body(ProjectFacts)
     stack = parse_stack_name(call.path["stack_name"])
     call.identity.authorise_in_namespace(VIEW_ENV, stack)

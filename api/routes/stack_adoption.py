@@ -7,12 +7,11 @@ from api.resources.route import Route
 from api.routes.stacks import parse_stack_name
 from api.stacks.adoption.messages import AdoptionInputs
 from consensus.authorization.access import CHANGE_NODES, VIEW_ENV
+lazy from api.stacks.adoption.planner import describe_adoption_inputs
 
 
 async def get_stack_adoption(call: Call) -> Response:
     """Get the shared folders and the images of the compose project that the stack would adopt."""
-    from api.stacks.adoption.planner import describe_adoption_inputs
-
     name = parse_stack_name(call.path["stack_name"])
     call.identity.authorise_in_namespace(VIEW_ENV, name)
     services = call.query.parse_comma_list("services")

@@ -25,6 +25,7 @@ from consensus.queries.deploys.git_stacks import find_stack_pipeline
 from consensus.queries.deploys.stack_deploys import find_newest_settings_version, find_row_by_name
 from consensus.queries.volumes.data_transfers import list_mounted_paths
 from consensus.store.tables import list_rows_by_label
+lazy from api.formats.detection.runtime_versions import read_versions
 
 
 class StackVariablesAnswer(Struct, frozen=True):
@@ -120,8 +121,6 @@ async def get_stack_variables(call: Call) -> Response:
 
 
 async def _describe_deployed_build(call: Call, stack: str, files: ComposeFiles | None) -> DeployedBuild:
-    from api.formats.detection.runtime_versions import read_versions
-
     if files is None and (preview := call.state.previews.get(stack)) is not None:
         files = await load_files(call, preview.stack)
     summary = files.file.partition("\n")[0] if files and files.file.startswith(GENERATED_MARKER) else ""

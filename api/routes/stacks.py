@@ -76,6 +76,7 @@ from consensus.queries.volumes.adoptions import find_adoption_in_progress
 from consensus.store import secondary_indexes
 from consensus.store.state import State
 from consensus.store.tables import list_rows_by_label
+lazy from api.formats.compose.server_side_parsing import read_project
 
 _STACK_CONTENT_TABLES = ("apps", "jobs", "volumes")
 
@@ -222,8 +223,6 @@ async def revert_stack(call: Call) -> Response:
 
 async def read_compose_file(call: Call) -> Response:
     """Parse a Compose file without deploying it."""
-    from api.formats.compose.server_side_parsing import read_project
-
     body = await call.decode_body(ComposeFiles)
     name = parse_stack_name(call.path["stack_name"])
     # Reveal the stack's contents only to users who may deploy it.

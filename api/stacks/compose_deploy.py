@@ -60,6 +60,13 @@ from consensus.queries.stacks.owned_objects import format_external_label_entry
 from consensus.queries.volumes.adoptions import explain_block_by_adoption
 from consensus.store.state import State
 from consensus.store.tables import list_rows_by_label
+lazy from api.formats.compose.server_side_parsing import read_project
+lazy from api.stacks.adoption.planner import describe_plan, plan_adoption
+lazy from api.stacks.adoption.project_search import warn_about_competing_project
+lazy from api.stacks.build_settings import warn_if_client_ignored_settings
+lazy from api.stacks.mounts.checking import check_deployed_mounts
+lazy from api.stacks.mounts.hidden_site_files import check_first_mounts, check_hidden_site_files
+lazy from api.stacks.mounts.upload_nodes import choose_upload_nodes
 
 log = structlog.get_logger()
 
@@ -177,10 +184,6 @@ async def run_deploy(
     is_rehearsal: bool,
 ) -> StackAnswer:
     """Run one attempt of `deploy_project`: translate the project, check it, and deploy it with its files."""
-    from api.stacks.adoption.project_search import warn_about_competing_project
-    from api.stacks.mounts.checking import check_deployed_mounts
-    from api.stacks.mounts.hidden_site_files import check_first_mounts, check_hidden_site_files
-
     if adopting := explain_block_by_adoption(call.state, name):
         raise Conflict(adopting)
     call.identity.authorise_in_namespace(VIEW_ENV, name)
@@ -232,8 +235,6 @@ def _check_translated_objects(
     call: Call, name: str, body: StackBody, objects: DesiredObjects, settings: StackSettings
 ) -> DesiredObjects:
     """Return `objects` with the warnings and refusals that depend on the cluster. Raises InvalidRequest."""
-    from api.stacks.build_settings import warn_if_client_ignored_settings
-
     if not (objects.workloads or objects.refusals):
         raise InvalidRequest("compose.services: expected at least one service")
     namesakes = warn_about_same_name_volumes(
@@ -271,8 +272,6 @@ async def _plan_requested_adoption(
     # Skip adoption if the file is refused: the comparison would report side effects of the refusals, with wrong advice.
     if not body.adopt or objects.refusals:
         return objects, None, None
-    from api.stacks.adoption.planner import describe_plan, plan_adoption
-
     services = list(body.compose.get("services", ()))
     objects, adoption = await plan_adoption(call, name, objects, body.adopt_options, services, prune=prune)
     return objects, adoption, None if adoption is None else describe_plan(name, objects, adoption)
@@ -305,8 +304,6 @@ async def _describe_deploy(
     call: Call, name: str, body: StackBody, objects: DesiredObjects, done: DeployResult, adoption: AdoptionPlan | None
 ) -> StackAnswer:
     """Build the response. This must follow the deploy, which checks that the user may mount host paths."""
-    from api.stacks.mounts.upload_nodes import choose_upload_nodes
-
     host_paths = await find_host_paths(call, objects.workloads)
     warnings = [*done.warnings, *warn_about_host_paths(call.state, objects.workloads, host_paths)]
     choose = partial(choose_upload_nodes, call.state, name, objects, host_paths.by_node, call.deps.cluster.node_id)
@@ -394,8 +391,6 @@ def _source_matches_compose(
 
     That is the case for requests from the dashboard.
     """
-    from api.formats.compose.server_side_parsing import read_project
-
     assert body.source is not None
     try:
         return read_project(stack, body.source, present, stack_variables=variables).compose == body.compose
@@ -425,8 +420,6 @@ async def authorise_source_files(call: Call, name: str, body: StackBody, secret_
 
     This check is needed because the next user who changes the stack starts from these files.
     """
-    from api.formats.compose.server_side_parsing import read_project
-
     if body.source is None or call.author.may_grant_node_access:
         return
     call.identity.authorise_in_namespace(VIEW_ENV, name)

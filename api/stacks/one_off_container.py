@@ -42,6 +42,7 @@ from consensus.queries.namespace_authorization import make_namespace_lookup
 from consensus.store.name_resolution import find_or_make_row_key
 from consensus.store.state import State
 from runtime.engine.image_metadata import ImageFacts
+lazy from api.stacks.mounts.checking import check_deployed_mounts
 
 _KINDS: Mapping[str, Literal["secret", "config-file"]] = {"secrets": "secret", "config_files": "config-file"}
 _DataKey = tuple[str, str]
@@ -96,8 +97,6 @@ async def prepare_one_off_container(
 
     Raises ApiError, in which case nothing was changed.
     """
-    from api.stacks.mounts.checking import check_deployed_mounts
-
     values = authorize_and_select_secret_values(call, stack, body.compose, secret_variables)
     whole = await trio.to_thread.run_sync(
         lambda: translate_stack(call.state, body.compose, stack, secret_values=values)

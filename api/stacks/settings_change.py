@@ -58,6 +58,10 @@ from consensus.model.stack_settings import SETTINGS_SECRET, ServiceSettings, Sta
 from consensus.queries.deploys.stack_deploys import find_newest_deploy, list_deploys
 from consensus.queries.operations.operation_conflicts import explain_step_refusal
 from consensus.store.state import State
+lazy from api.deploy_engine.settings.patch_resolution import resolve_field_edits
+lazy from api.deploy_engine.settings.patch_validation import check_patches_and_extends
+lazy from api.stacks.build_settings import list_rebuild_hints, validate_build_settings
+lazy from api.stacks.mounts.hidden_site_files import check_added_mounts
 
 _MAX_NAMED_CHANGES = 20
 
@@ -74,10 +78,6 @@ async def change_settings(call: Call, stack: str, body: StackSettingsChange) -> 
 
 async def run_settings_change(call: Call, stack: str, body: StackSettingsChange) -> DeployResult:
     """Run one attempt of `change_settings`: load the stack, patch its settings, and render, plan and commit."""
-    from api.deploy_engine.settings.patch_resolution import resolve_field_edits
-    from api.stacks.build_settings import list_rebuild_hints
-    from api.stacks.mounts.hidden_site_files import check_added_mounts
-
     state, owner = call.state, Owner(LABEL, stack)
     submission = _check_change_allowed(call, stack, body)
     present = with_images_matching_data(state, stack, load_settings_for_next_deploy(call, stack))
@@ -155,9 +155,6 @@ def _check_feature_levels(state: State, body: StackSettingsChange) -> None:
 def _patch_and_validate_settings(
     body: StackSettingsChange, present: StackSettings, running: DesiredObjects
 ) -> StackSettings:
-    from api.deploy_engine.settings.patch_validation import check_patches_and_extends
-    from api.stacks.build_settings import validate_build_settings
-
     settings = _record_removed_db_images(present, patch_settings(present, body), running)
     check_patches_and_extends(body, settings, running)
     check_variable_references(body, present, settings)

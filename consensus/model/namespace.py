@@ -9,6 +9,7 @@ namespace prefix.
 
 import re
 from typing import Annotated
+lazy import hashlib
 
 from msgspec import Meta, Struct
 
@@ -52,9 +53,6 @@ def make_valid_name(text: str) -> str:
     name = re.sub(r"[^a-z0-9._-]", "-", text.lower()).strip("._-")
     if name == text and len(name) <= _MAX_NAME_LENGTH:
         return name
-    # Imported here, because it loads OpenSSL, and all commands import this module.
-    import hashlib
-
     digest = hashlib.sha256(text.encode()).hexdigest()[:8]
     return f"{name[: _MAX_NAME_LENGTH - 9].rstrip('._-')}-{digest}".lstrip("-")
 

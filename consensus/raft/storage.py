@@ -134,8 +134,7 @@ def open_storage(data_dir: Path, node_id: str, segment_bytes: int = SEGMENT_BYTE
 
 
 def _lock(data_dir: Path) -> int:
-    # Imported lazily because Windows has no fcntl, and the CLI uses this package there to read backups.
-    import fcntl
+    import fcntl  # noqa: PLC0415 (Windows has none, and the CLI uses this package there to read backups)
 
     if not data_dir.is_dir():
         raise StorageMisused(f"{data_dir} does not exist; bootstrap a cluster or join one first")

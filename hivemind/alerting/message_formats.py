@@ -11,6 +11,7 @@ from consensus.model.alert import Alert, Severity
 from consensus.model.alert_receiver import EmailTarget, NtfyTarget, TelegramTarget
 from consensus.model.alert_titles import make_title
 from hivemind.alerting.pending_notifications import AlertNotification
+lazy from hivemind.progress.diagnosis import describe_alert_with_advice
 
 MAX_LINES = 20
 MAX_LINE_LENGTH = 500
@@ -85,8 +86,6 @@ def _join_lines_up_to_limit(lines: Sequence[str], limit_bytes: int) -> str:
 
 
 def _format_message_with_advice(alert: Alert) -> str:
-    from hivemind.progress.diagnosis import describe_alert_with_advice
-
     kind, subject = alert.topic
     namespace = subject.rpartition("/")[0] or None
     return describe_alert_with_advice(

@@ -27,6 +27,7 @@ from hivemind.backups.recovery_point_verifier import CheckState, IsInRegistry
 from hivemind.orchestrator.leader_only import run_while_leader
 from hivemind.orchestrator.raft_view import RaftView
 from runtime.supervision.error_boundary import catch_and_report, explain_unexpected_error, report_error
+lazy from hivemind.backups.restore_test_run import RestoreTestRun
 
 _SWEEP_S = 60.0
 _POLL_S = 1.0
@@ -93,8 +94,6 @@ class RestoreTestDriver:
         return None
 
     async def _run_restore_test(self, stack: str) -> None:
-        from hivemind.backups.restore_test_run import RestoreTestRun
-
         row, now_s = get_stack_backup_state(self._fsm.state, stack), self._services.deps.now_s()
         wanted, is_requested = row.tests.wanted_point, row.tests.is_requested
         await retry_until_committed(self._proposer, BeginRestoreTest(stack))

@@ -7,6 +7,8 @@ from inspect import cleandoc
 import click
 
 from hivemind.cli.lazy_commands import LazyCommands
+lazy from hivemind.cli.generated_nouns import PLAIN_NOUNS
+lazy from hivemind.cli.templates.crud_groups import make_crud_group
 
 APPS = "Single apps and containers"
 FILES = "Deploying from files and templates"
@@ -189,8 +191,6 @@ class CommandTable(LazyCommands):
     """The lazily loaded table of all top-level commands. `prepare` is called on each command before its first use."""
 
     def __init__(self, prepare: Callable[[str, click.Command], None]) -> None:
-        from hivemind.cli.generated_nouns import PLAIN_NOUNS
-
         self._plain = {noun.command: noun for noun in PLAIN_NOUNS}
         places = {name: place for section in COMMAND_LOCATIONS.values() for name, place in section.items()}
         super().__init__({**places, **dict.fromkeys(self._plain, "")})
@@ -205,8 +205,6 @@ class CommandTable(LazyCommands):
         if ":" not in (full := self._places[name]) and full:
             return self._make_alias(name, full)
         if name in self._plain:
-            from hivemind.cli.templates.crud_groups import make_crud_group
-
             return make_crud_group(self._plain[name])
         return super().load(name)
 

@@ -13,6 +13,10 @@ import click
 from hivemind.client import ApiError, ClientError, ServerUnreachable, UntrustedServer
 from hivemind.system.exception_groups import first_error
 from hivemind.terminal.notes_and_exit_codes import ExitCode, suppress_repeated_warnings
+lazy from hivemind.cli.compose_name_hints import suggest_unprefixed_name
+lazy from hivemind.cli.older_node_hints import explain_older_node
+lazy from hivemind.client import error_text
+lazy from hivemind.deploying.errors import DeployError, InvalidInput
 
 LIST_NAMESPACES = "hivemind.list_namespaces"
 """The key in click's `meta` of a function that lists the cluster's namespaces, for hints in error messages."""
@@ -51,7 +55,6 @@ _COMMANDS = {
 
 def rewrite_api_hints_for_cli(message: str) -> str:
     """Rewrite an API error message to recommend CLI commands instead of API requests."""
-    from hivemind.client import error_text
 
     def command(call: re.Match[str]) -> str:
         noun, name, namespace = call.groups()
@@ -96,16 +99,12 @@ def choose_exit_code(error: ClientError) -> ExitCode:
 def _print_error(error: ClientError) -> None:
     click.echo(f"hivemind: {rewrite_api_hints_for_cli(str(error))}", err=True)
     context = click.get_current_context(silent=True)
-    if isinstance(error, ApiError) and context is not None and LIST_NAMESPACES in context.meta:
-        from hivemind.cli.compose_name_hints import suggest_unprefixed_name
-
-        if (hint := suggest_unprefixed_name(error, context.meta[LIST_NAMESPACES])) is not None:
-            click.echo(f"hivemind: {hint}", err=True)
-    if isinstance(error, ApiError) and context is not None and READ_NODE_VERSION in context.meta:
-        from hivemind.cli.older_node_hints import explain_older_node
-
-        if (hint := explain_older_node(error, context.meta[READ_NODE_VERSION])) is not None:
-            click.echo(f"hivemind: {hint}", err=True)
+    if not isinstance(error, ApiError) or context is None:
+        return
+    if LIST_NAMESPACES in context.meta and (hint := suggest_unprefixed_name(error, context.meta[LIST_NAMESPACES])):
+        click.echo(f"hivemind: {hint}", err=True)
+    if READ_NODE_VERSION in context.meta and (hint := explain_older_node(error, context.meta[READ_NODE_VERSION])):
+        click.echo(f"hivemind: {hint}", err=True)
 
 
 def report_errors_and_exit(errors: Sequence[ApiError]) -> None:
@@ -132,9 +131,6 @@ def translate_deploy_errors() -> Iterator[None]:
     try:
         yield
     except Exception as error:
-        # Imported lazily, because every command imports this module.
-        from hivemind.deploying.errors import DeployError, InvalidInput
-
         if not isinstance(error, DeployError):
             raise
         raise (click.UsageError if isinstance(error, InvalidInput) else click.ClickException)(str(error)) from None

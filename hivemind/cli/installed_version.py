@@ -4,6 +4,7 @@ import os
 import re
 import sys
 from contextlib import suppress
+lazy from importlib.metadata import version
 
 _METADATA = re.compile(r"hivemind-([^-]+)\.dist-info")
 
@@ -18,6 +19,4 @@ def read_installed_version() -> str:
             for name in os.listdir(folder or "."):
                 if found := _METADATA.fullmatch(name):
                     return found[1]
-    from importlib.metadata import version
-
     return version("hivemind")

@@ -7,6 +7,7 @@ from hivemind.cli.connection.name_completion import add_name_completion
 from hivemind.cli.connection.session import add_root_options
 from hivemind.cli.synonyms import RootGroup
 from hivemind.terminal.control_escaping import install_output_escaping
+lazy from hivemind.cli.installed_version import read_installed_version
 
 
 def _prepare_loaded_command(name: str, command: click.Command) -> None:
@@ -16,8 +17,6 @@ def _prepare_loaded_command(name: str, command: click.Command) -> None:
 
 def _print_version(context: click.Context, parameter: click.Parameter, value: bool) -> None:
     if value and not context.resilient_parsing:
-        from hivemind.cli.installed_version import read_installed_version
-
         click.echo(read_installed_version())
         context.exit()
 

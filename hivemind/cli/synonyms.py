@@ -16,6 +16,10 @@ from hivemind.cli.compat.translation_rules import CommandTranslation, translate_
 from hivemind.cli.connection.session import TYPED_ARGS_KEY
 from hivemind.cli.error_handling import ErrorHandlingGroup, report_errors_and_exit
 from hivemind.terminal.notes_and_exit_codes import ExitCode, warn
+lazy from hivemind.cli.compat.kubectl import split_command_by_kind, translate_kubectl
+lazy from hivemind.cli.compat.swarm import translate_swarm
+lazy from hivemind.cli.compat.verb_completion import find_verb_completions
+lazy from hivemind.client import ApiError
 
 _VERBS = (("ls", "list"), ("info", "inspect", "show", "describe"), ("delete", "rm", "remove"), ("create", "add"))
 """Sets of synonymous verbs. A command group defines at most one verb of each set, and the others are its aliases."""
@@ -84,16 +88,10 @@ class RootGroup(ErrorHandlingGroup):
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         args = _strip_tool_prefix(args)
-        if ctx.resilient_parsing:
-            from hivemind.cli.compat.verb_completion import find_verb_completions
-
-            if (group := find_verb_completions(args)) is not None:
-                return args[0], group, []
+        if ctx.resilient_parsing and (group := find_verb_completions(args)) is not None:
+            return args[0], group, []
         ctx.meta[TYPED_ARGS_KEY] = tuple(args)
         if args[0] in _KUBECTL_VERBS and not ctx.resilient_parsing:
-            # Imported lazily, like the imports below, because every command imports this module.
-            from hivemind.cli.compat.kubectl import split_command_by_kind
-
             commands = split_command_by_kind(args, lambda kind: _find_kubectl_command_group(self, kind) is not None)
             if len(commands) > 1:
                 return args[0], _MultiKindCommand(commands), []
@@ -195,8 +193,6 @@ class _MultiKindCommand(click.Command):
         self._commands = commands
 
     def invoke(self, ctx: click.Context) -> None:
-        from hivemind.client import ApiError
-
         assert ctx.parent is not None
         root = ctx.parent.command
         assert isinstance(root, RootGroup)
@@ -243,12 +239,8 @@ def _translate_foreign_command(words: Sequence[str]) -> CommandTranslation | Non
 def _translate_swarm_or_kubectl_flags(words: Sequence[str]) -> CommandTranslation | None:
     """Translate a Swarm or kubectl command whose flags have a different form in Hivemind."""
     if words[0] == "service":
-        from hivemind.cli.compat.swarm import translate_swarm
-
         return translate_swarm(words)
     if words[0] in ("autoscale", "expose", "label", "scale", "set"):
-        from hivemind.cli.compat.kubectl import translate_kubectl
-
         return translate_kubectl(words)
     return None
 

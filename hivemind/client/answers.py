@@ -97,8 +97,6 @@ def typed[T](data: Any, kind: type[T]) -> T:
 
 def page_of[T](data: Any, key: str, kind: type[T]) -> Page[T]:
     """Convert a paginated response, whose items are under `key`, to a `Page`. Raises UnexpectedAnswer."""
-    from hivemind.client.models import Page
-
     pages = data.get("pagination") or {}
     items = typed(data.get(key), list[kind])  # type: ignore[valid-type]
     total = data.get("total", len(items))

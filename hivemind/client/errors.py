@@ -9,6 +9,7 @@ ClientError
 
 from collections.abc import Mapping, Sequence
 from typing import Any
+lazy import ssl
 
 
 class ClientError(Exception):
@@ -38,8 +39,6 @@ class UntrustedServer(ServerUnreachable):
 
 def untrusted(server: str, error: BaseException) -> UntrustedServer | None:
     """Convert a failed TLS handshake with a pinned cluster to `UntrustedServer`. Return None for other errors."""
-    import ssl
-
     cause: BaseException | None = error
     while cause is not None and not isinstance(cause, ssl.SSLError):
         cause = cause.__cause__ or cause.__context__

@@ -8,6 +8,8 @@ import re
 import sys
 from collections.abc import Callable, Iterator, Mapping
 
+lazy import h11
+
 _MAX_HEAD_BYTES = 100 * 1024
 _TOKEN_BYTES = frozenset(b"!#$%&'*+-.^_`|~0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ")
 _FORBIDDEN_VALUE_BYTES = frozenset(b"\0\n\r\v\f")
@@ -23,13 +25,10 @@ def list_connection_errors() -> tuple[type[Exception], ...]:
 
     Call this in the ``except`` clause itself, because h11 is not imported until its first error is raised.
     """
-    h11 = sys.modules.get("h11")
-    return (OSError,) if h11 is None else (OSError, h11.ProtocolError)
+    return (OSError, h11.ProtocolError) if "h11" in sys.modules else (OSError,)
 
 
 def _make_error(reason: str, *, is_ours: bool = False) -> Exception:
-    import h11
-
     return h11.LocalProtocolError(reason) if is_ours else h11.RemoteProtocolError(reason)
 
 

@@ -12,6 +12,10 @@ import ssl
 from collections.abc import Callable, Sequence
 from typing import Any
 from urllib.parse import urlsplit
+lazy import hashlib
+lazy from http.client import HTTPConnection
+lazy from urllib.parse import unquote
+lazy from urllib.request import getproxies, proxy_bypass
 
 from hivemind.client.errors import ClientError, ServerUnreachable, UntrustedServer
 from hivemind.client.http_connection import connect_to, has_proxy
@@ -127,9 +131,6 @@ def pinned_context(ca: str) -> ssl.SSLContext:
 
 def fingerprint(ca: str) -> str:
     """Return the fingerprint of a CA certificate (PEM), as in join tokens: SHA-256 in 52 base32 characters."""
-    # Imported lazily, because the import takes longer than a request and most commands need no fingerprint.
-    import hashlib
-
     digest = hashlib.sha256(ssl.PEM_cert_to_DER_cert(ca.strip())).digest()
     return base64.b32encode(digest).decode().rstrip("=").lower()
 
@@ -221,11 +222,6 @@ def _connect(server: str) -> socket.socket:
     if not host.isascii():
         host = host.encode("idna").decode()
     if has_proxy():
-        # Imported lazily, because these imports are slow and few machines use a proxy.
-        from http.client import HTTPConnection
-        from urllib.parse import unquote
-        from urllib.request import getproxies, proxy_bypass
-
         named = getproxies().get("https") or getproxies().get("all")
         if named and not proxy_bypass(url.netloc):
             proxy = urlsplit(named if "://" in named else f"http://{named}")

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 lazy import ssl
 
 from hivemind.client.errors import ClientError
+lazy from hivemind.client.pinning import pinned_context, secured
 
 
 def trusted_by_clients_of(servers: Sequence[str], ca: str | None = None) -> bool | ssl.SSLContext:
@@ -13,8 +14,6 @@ def trusted_by_clients_of(servers: Sequence[str], ca: str | None = None) -> bool
     If no server uses TLS, no authorities are loaded. Loading the system's takes 30 ms of CPU, which is a third of the
     cost of a command such as `hivemind node ls`.
     """
-    import ssl
-
     if ca is not None:
         return trusted(ca)
     if any(server.lower().startswith("https:") for server in servers):
@@ -29,8 +28,6 @@ def trusted(ca: str | None) -> ssl.SSLContext:
     """
     if ca is None:
         return authorities()
-    from hivemind.client.pinning import pinned_context
-
     return pinned_context(ca)
 
 
@@ -41,8 +38,6 @@ def urls_for(servers: Sequence[str], ca: str | None) -> Sequence[str]:
     """
     if ca is None:
         return servers
-    from hivemind.client.pinning import secured
-
     return [secured(server) for server in servers]
 
 
@@ -51,8 +46,6 @@ def are_known() -> bool:
 
     If OpenSSL cannot locate the system's certificates, httpx has to be used, because it searches more places.
     """
-    import ssl
-
     named = os.environ.get("SSL_CERT_FILE") or os.environ.get("SSL_CERT_DIR")
     return bool(named) or ssl.get_default_verify_paths().cafile is not None
 
@@ -62,9 +55,6 @@ def authorities() -> ssl.SSLContext:
 
     Raises ClientError if the file cannot be read.
     """
-    # Imported lazily, because clients on the cluster's own machines rarely use TLS.
-    import ssl
-
     file, folder = os.environ.get("SSL_CERT_FILE"), os.environ.get("SSL_CERT_DIR")
     try:
         if file:

@@ -14,6 +14,9 @@ from xml.etree.ElementTree import Element
 import httpx2
 import trio
 from msgspec import Struct
+lazy from botocore.auth import SigV4Auth
+lazy from botocore.awsrequest import AWSRequest
+lazy from botocore.credentials import Credentials
 
 from api.interfaces.cloud_types import (
     CloudMissing,
@@ -86,10 +89,6 @@ def make_sigv4_signer(region: str, key: Callable[[], Awaitable[AwsKey]], service
 
 
 def _compute_sigv4_headers(service: str, region: str, key: AwsKey, request: httpx2.Request) -> dict[str, str]:
-    from botocore.auth import SigV4Auth
-    from botocore.awsrequest import AWSRequest
-    from botocore.credentials import Credentials
-
     signed = AWSRequest(
         request.method,
         str(request.url),

@@ -11,6 +11,8 @@ from typing import Any
 import httpx2
 import structlog
 import trio
+lazy from cryptography.hazmat.primitives.asymmetric.rsa import generate_private_key
+lazy from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from api.interfaces.cloud_types import CloudNetwork, CloudRefusal, Instance, InstanceState, InstanceType, SshKey
 from consensus.model.cloud_provider import CloudProvider
@@ -443,8 +445,5 @@ def _get_interface_addresses(interface: Mapping[str, Any], addresses: Mapping[st
 
 
 def _generate_throwaway_ssh_key() -> str:
-    from cryptography.hazmat.primitives.asymmetric.rsa import generate_private_key
-    from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
-
     key = generate_private_key(65537, 2048).public_key()
     return key.public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH).decode()

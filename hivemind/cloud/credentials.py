@@ -11,6 +11,7 @@ import httpx2
 import msgspec
 import trio
 from msgspec import Struct
+lazy import jwt
 
 from api.interfaces.cloud_types import CloudAway, CloudRefusal
 from consensus.encoding.timestamp import parse_deadline
@@ -65,8 +66,6 @@ async def fetch_google_token(client: httpx2.AsyncClient, key: GoogleServiceAccou
 
     Return the token and its lifetime in seconds.
     """
-    import jwt
-
     now_s = int(time.time())
     claims = {
         "iss": key.client_email,

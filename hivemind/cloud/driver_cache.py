@@ -21,6 +21,7 @@ from hivemind.cloud.http_client import TIMEOUT_S
 from hivemind.cloud.prices import PriceList
 from runtime.ssrf_protection import UserUrlGuard
 from runtime.supervision.error_boundary import catch_and_report
+lazy from hivemind.cloud.driver_factory import DriverFactory
 
 
 class _CachedDriver(Struct, frozen=True):
@@ -116,8 +117,6 @@ class DriverCache:
                 # In a thread, because the import would block the event loop.
                 await trio.to_thread.run_sync(import_module, "hivemind.cloud.driver_factory")
                 self._client = await self._open.enter_async_context(self._urls.client(timeout_s=TIMEOUT_S))
-        from hivemind.cloud.driver_factory import DriverFactory
-
         text = secret.decode("utf-8-sig", "replace").strip()
         driver, fetch = DriverFactory(self._open, self._metadata_url, self._rng).create(provider, text, self._client)
         prices = None if fetch is None else PriceList(provider.name, fetch, self._send_task.send_nowait)

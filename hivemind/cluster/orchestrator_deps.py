@@ -25,6 +25,7 @@ from runtime.engine.base import CpuTime
 from runtime.engine.errors import EngineError
 from runtime.node.resource_sampler import unpack
 from runtime.peers.rpc import NodeRpc
+lazy from api.containers.masked_logs import MaskedLogReader
 
 log = structlog.get_logger()
 
@@ -149,8 +150,6 @@ class LogTailReader:
         self._open_secret = open_secret
 
     async def __call__(self, task: Task, count: int) -> Sequence[str]:
-        from api.containers.masked_logs import MaskedLogReader
-
         try:
             async with MaskedLogReader(self._gateway, self._fsm, self._open_secret).logs(task, tail=count) as lines:
                 return [line.text.decode(errors="replace") async for found in lines for line in found]

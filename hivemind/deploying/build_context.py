@@ -13,6 +13,7 @@ from pathlib import Path, PurePosixPath
 from typing import Any, cast
 
 from msgspec import Struct
+lazy import trio
 
 from api.formats import text_files
 from api.formats.compose.loader.built_images import GENERATED_MARKER
@@ -109,9 +110,6 @@ class BuildContext(Struct, frozen=True, kw_only=True):
     @asynccontextmanager
     async def stream_tar_archive(self) -> AsyncIterator[AsyncIterator[bytes]]:
         """Yield an iterator over the archive's chunks. A worker thread packs the archive while it is being read."""
-        # Imported lazily, to keep other commands fast.
-        import trio
-
         send, receive = trio.open_memory_channel[bytes](4)
 
         def pack() -> None:

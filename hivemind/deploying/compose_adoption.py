@@ -15,7 +15,9 @@ from hivemind.client.errors import ApiError
 from hivemind.deploying.connection import Connection
 from hivemind.deploying.events import DeployWarning, Notice, Report
 from runtime.portable_files import make_relative
+lazy from api.formats.compose.loader.built_images import get_service_image_name
 lazy from api.formats.compose.loader.loading import Project
+lazy from consensus.model.cluster_image import tagged
 
 
 def prepare_adoption(
@@ -34,9 +36,6 @@ def prepare_adoption(
     running images instead of being built. Pass this function to `read_project` as the `check` callback. The last
     arguments are the flags of ``stack deploy``. Raises ClientError.
     """
-    from api.formats.compose.loader.built_images import get_service_image_name
-    from consensus.model.cluster_image import tagged
-
     services = dict(project.document["services"])
     path, query = (
         f"/stacks/{path_part(project.name)}/adoption",

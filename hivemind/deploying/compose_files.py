@@ -7,6 +7,13 @@ from pathlib import Path
 from hivemind.deploying.errors import InvalidInput
 from hivemind.deploying.generated_project import is_application_folder
 from hivemind.deploying.input_files import read
+lazy from api.compose_syntax.errors import ComposeError
+lazy from api.formats.compose.loader.loading import (
+    derive_project_name_from_folder,
+    find_compose_files,
+    find_project_name,
+    read_project_variables,
+)
 
 
 def find_default_compose_files(environment: Mapping[str, str]) -> list[Path]:
@@ -15,8 +22,6 @@ def find_default_compose_files(environment: Mapping[str, str]) -> list[Path]:
     COMPOSE_FILE, from the environment or .env, comes first. Otherwise use compose.yaml and its override file, from the
     current directory or a parent.
     """
-    from api.formats.compose.loader.loading import find_compose_files, read_project_variables
-
     variables = {**read_project_variables(Path.cwd(), environment=environment), **environment}
     if given := variables.get("COMPOSE_FILE"):
         return [Path(part) for part in given.split(variables.get("COMPOSE_PATH_SEPARATOR", os.pathsep))]
@@ -34,9 +39,6 @@ def resolve_stack_name(name: str) -> str:
     """
     if "." not in name:
         return name
-    from api.compose_syntax.errors import ComposeError
-    from api.formats.compose.loader.loading import find_project_name
-
     try:
         if files := find_default_compose_files(os.environ) if name == "." else [Path(name)]:
             return find_project_name(files, read=read, environment=os.environ)
@@ -54,8 +56,6 @@ def has_project_in_working_dir() -> bool:
 
 def derive_stack_name(folder: Path) -> str:
     """Derive a stack name from a folder that has no compose file. Raises InvalidInput."""
-    from api.formats.compose.loader.loading import derive_project_name_from_folder
-
     if not (name := derive_project_name_from_folder(folder)):
         raise InvalidInput(f"the name of the directory {folder} has no letter from a to z or digit; name the stack")
     return name

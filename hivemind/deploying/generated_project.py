@@ -10,14 +10,27 @@ from msgspec.structs import asdict
 from consensus.model.stack_build_settings import StackBuild
 from hivemind.deploying.errors import InvalidInput
 from hivemind.deploying.stack_inputs import StackVariablesResponse
-lazy from api.formats.detection.compose_generation import GeneratedProject
+lazy from api.compose_syntax.errors import ComposeError
+lazy from api.formats.compose.loader.loading import read_project_variables
+lazy from api.formats.detection import development_setup_warnings
+lazy from api.formats.detection.compose_generation import (
+    GeneratedProject,
+    adapt_env_file,
+    format_build_secret_command,
+    format_build_settings_command,
+    generate_project,
+    warn_about_env_file,
+)
+lazy from api.formats.detection.formats import detect_format
+lazy from api.formats.detection.project_folder import BoundedProjectFolder, DetectionError
+lazy from api.formats.detection.recipe import join_names_truncated
+lazy from api.formats.detection.recipe_choice import is_buildable_application
+lazy from api.formats.detection.source_variables import find_database_url_variables
+lazy from consensus.model.database_connection_errors import URL_ENGINES, advise_adding_database
 
 
 def is_application_folder(folder: Path) -> bool:
     """Return whether a folder without a compose file can be built. Raises InvalidInput."""
-    from api.formats.detection.project_folder import BoundedProjectFolder
-    from api.formats.detection.recipe_choice import is_buildable_application
-
     try:
         return is_buildable_application(BoundedProjectFolder(folder))
     except OSError as error:
@@ -28,9 +41,6 @@ def read_generated_env_file(
     path: Path, settings: StackBuild, read: Callable[[Path], bytes], decrypt: Callable[[Path, bytes], bytes]
 ) -> bytes:
     """Return the ``.env`` at `path` as the services of its folder's application get it. Raises OSError."""
-    from api.formats.detection.compose_generation import adapt_env_file
-    from api.formats.detection.project_folder import BoundedProjectFolder
-
     data = decrypt(path, stored := read(path))
     return adapt_env_file(BoundedProjectFolder(path.parent, read), settings, data, is_encrypted=data != stored)
 
@@ -49,11 +59,6 @@ def generate_compose_project(
     names the variables whose values a Git-deployed stack reads from secrets. Builds treat those variables as if they
     came from ``.env``.
     """
-    from api.compose_syntax.errors import ComposeError
-    from api.formats.compose.loader.loading import read_project_variables
-    from api.formats.detection.compose_generation import generate_project
-    from api.formats.detection.project_folder import BoundedProjectFolder, DetectionError
-
     try:
         env_files: list[Path] | None = [] if inputs.build.ignore_env_file else None
         of_file = read_project_variables(folder, env_files, read, {**variables, **inputs.variables})
@@ -79,8 +84,6 @@ def generate_compose_project(
 
 def describe_detected_settings(stack: str, generated: GeneratedProject, settings: StackBuild) -> list[str]:
     """Return lines that show the build settings, whether each was detected or set, and how to correct them."""
-    from api.formats.detection.compose_generation import format_build_settings_command
-
     recipe, port = generated.recipe, generated.port
     lines = [f"detected: {recipe.summary}{'' if port is None else f'; service web listens on port {port}'}"]
     for field, value in asdict(recipe.to_build_settings()).items():
@@ -97,9 +100,6 @@ def describe_detected_settings(stack: str, generated: GeneratedProject, settings
 
 def hint_variables_withheld_from_build(stack: str, generated: GeneratedProject) -> str:
     """Return a hint that lists the variables withheld from a failed build, or "" if there are none."""
-    from api.formats.detection.compose_generation import format_build_secret_command
-    from api.formats.detection.recipe import join_names_truncated
-
     advice = f"if it needs one, run `{format_build_secret_command(stack)} NAME`"
     return (
         f"the build did not get {join_names_truncated(generated.withheld, 30)}; {advice}" if generated.withheld else ""
@@ -108,10 +108,6 @@ def hint_variables_withheld_from_build(stack: str, generated: GeneratedProject) 
 
 def warn_of_unset_database_urls(stack: str, folder: Path, unset: Collection[str]) -> list[str]:
     """Return a warning for each `unset` database URL variable that the application's code reads."""
-    from api.formats.detection.project_folder import BoundedProjectFolder
-    from api.formats.detection.source_variables import find_database_url_variables
-    from consensus.model.database_connection_errors import URL_ENGINES, advise_adding_database
-
     found = find_database_url_variables(BoundedProjectFolder(folder)) if unset else {}
     # Code often accepts several names for one database.
     provided = {URL_ENGINES[name] for name in found if name not in unset}
@@ -124,9 +120,6 @@ def warn_of_unset_database_urls(stack: str, folder: Path, unset: Collection[str]
 
 def reject_chart_or_manifests(folder: Path) -> None:
     """Raise InvalidInput if the folder holds a Helm chart or Kubernetes manifests, which need other commands."""
-    from api.formats.detection.formats import detect_format
-    from api.formats.detection.project_folder import BoundedProjectFolder, DetectionError
-
     try:
         kind = detect_format(BoundedProjectFolder(folder))
     except (DetectionError, OSError) as error:
@@ -139,8 +132,6 @@ def reject_chart_or_manifests(folder: Path) -> None:
 
 def list_env_file_warnings(stack: str, values: Mapping[str, str], names: Collection[str]) -> list[str]:
     """Return the warning that lists the variables which a deploy takes from ``.env``."""
-    from api.formats.detection.compose_generation import warn_about_env_file
-
     return warn_about_env_file(values, names, stack)
 
 
@@ -151,9 +142,6 @@ def list_dev_compose_warnings(
 
     `command` is the CLI command that the warnings suggest for deploying the folder's application instead.
     """
-    from api.formats.detection import development_setup_warnings
-    from api.formats.detection.project_folder import BoundedProjectFolder
-
     unused = development_setup_warnings.find_undeployed_application(BoundedProjectFolder(folder, read), document)
     return [
         *development_setup_warnings.warn_of_undeployed_application(unused, "the compose file", f"`{command}`"),

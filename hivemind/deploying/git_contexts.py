@@ -14,6 +14,7 @@ from urllib.parse import parse_qsl, unquote
 
 from msgspec import Struct
 from msgspec.structs import replace
+lazy import trio
 
 from consensus.model.address_validation import without_credentials
 from consensus.model.pipeline import is_valid_git_ref
@@ -22,6 +23,8 @@ from hivemind.deploying.errors import DeployError, InvalidInput
 from hivemind.deploying.events import CloneStarted, OutputLine, Report
 from hivemind.system.interruptible import run_interruptible
 from runtime.pipelines.git_urls import CheckoutFailed, check_url, parse_server
+lazy from runtime.pipelines.checkout import CheckoutOptions, ExtraFailed, Repository
+lazy from runtime.ssrf_protection import UserUrlGuard
 
 _ARCHIVE = re.compile(r"\.(tar(\.\w+)?|tgz|tbz2?|txz|zip)$")
 _REFS = {"ref": "", "branch": "refs/heads/", "tag": "refs/tags/"}
@@ -128,11 +131,6 @@ def _resolve_inside_clone(root: Path, path: Path, place: str) -> Path:
 
 def _clone_repository(place: str, source: GitSource, folder: Path, report: Report) -> tuple[Path, str]:
     """Clone into the new directory `folder`, and return it with the commit hash. Raises DeployError."""
-    # Imported lazily, to keep projects without Git contexts fast.
-    import trio
-
-    from runtime.pipelines.checkout import CheckoutOptions, ExtraFailed, Repository
-    from runtime.ssrf_protection import UserUrlGuard
 
     async def show(line: str) -> None:
         report(OutputLine(line))

@@ -5,6 +5,8 @@ from itertools import chain
 from pathlib import Path
 from typing import Any
 
+lazy import yaml
+
 from api.formats.helm.charts.model import ChartError
 from api.formats.text_files import decode_file
 from hivemind.client.address import path_part
@@ -13,6 +15,11 @@ from hivemind.deploying.errors import InvalidInput
 from hivemind.deploying.events import Report, ignore_event
 from hivemind.deploying.input_files import URL_PREFIXES, download, read
 from hivemind.deploying.sops import SopsKeyring
+lazy from api.formats import go_yaml
+lazy from api.formats.helm.charts.folder import pack_folder
+lazy from consensus.encoding.expansion_limits import TooLarge
+lazy from hivemind.client import ApiError
+lazy from hivemind.deploying.older_node_fallbacks import drop_decrypted_field_if_rejected
 
 
 def send_helm_request(
@@ -29,9 +36,6 @@ def send_helm_request(
     If an older node rejects the list of decrypted values in `body`, the request is retried without it, and `report`
     gets a warning.
     """
-    from hivemind.client import ApiError
-    from hivemind.deploying.older_node_fallbacks import drop_decrypted_field_if_rejected
-
     try:
         return dict(connection.ask(lambda client: client.request(method, path, body=body, params=query)).data)
     except ApiError as error:
@@ -57,8 +61,6 @@ def make_chart_request_fields(chart: str, options: dict[str, Any]) -> dict[str, 
 
 def pack_chart(path: Path) -> bytes:
     """Return a local chart file or folder as .tgz data. Raises InvalidInput."""
-    from api.formats.helm.charts.folder import pack_folder
-
     try:
         return path.read_bytes() if path.is_file() else pack_folder(path)
     except (ChartError, OSError, ValueError) as error:
@@ -67,11 +69,6 @@ def pack_chart(path: Path) -> bytes:
 
 def load_values(file: str, keyring: SopsKeyring | None = None) -> dict[str, Any]:
     """Load a Helm values file from a path or URL, parsing it as Helm does."""
-    import yaml
-
-    from api.formats import go_yaml
-    from consensus.encoding.expansion_limits import TooLarge
-
     try:
         data = download(file, "--values") if file.startswith(URL_PREFIXES) else read(Path(file))
         values = go_yaml.load(decode_file((keyring or SopsKeyring.from_environment()).open(Path(file), data))) or {}
@@ -88,7 +85,6 @@ def load_values(file: str, keyring: SopsKeyring | None = None) -> dict[str, Any]
 
 def make_decrypted_values_field(keyring: SopsKeyring) -> dict[str, Any]:
     """Return the request field that lists the values decrypted by `load_values`, or an empty dict."""
-    from api.formats import go_yaml
 
     def list_texts(value: Any, name: str) -> list[tuple[str, str]]:
         if isinstance(value, dict):
@@ -129,8 +125,6 @@ def install_or_upgrade(connection: Connection, name: str, body: dict[str, Any], 
 
 
 def find_release(connection: Connection, name: str) -> dict[str, Any] | None:
-    from hivemind.client import ApiError
-
     try:
         return fetch_release(connection, name)
     except ApiError as error:

@@ -3,6 +3,8 @@
 import sys
 from pathlib import Path
 
+lazy import httpx2
+
 from hivemind.deploying.errors import InvalidInput
 
 URL_PREFIXES = ("http://", "https://")
@@ -15,8 +17,6 @@ def read(file: Path) -> bytes:
 
 def download(url: str, option: str) -> bytes:
     """Download `url`. Raises InvalidInput, whose message names the command-line `option`."""
-    import httpx2
-
     try:
         answer = httpx2.get(url, follow_redirects=True, timeout=30.0)
         answer.raise_for_status()

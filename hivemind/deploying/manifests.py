@@ -5,16 +5,19 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+lazy import yaml
+
 from api.formats.text_files import MANIFEST_ENDINGS, decode_file
 from hivemind.deploying.errors import InvalidInput
 from hivemind.deploying.input_files import URL_PREFIXES, download, read
+lazy from api.formats import go_yaml
+lazy from consensus.encoding import bounded_yaml
+lazy from consensus.encoding.expansion_limits import TooLarge, limit_document_expansion
 
 
 @contextmanager
 def limit_total_document_size() -> Iterator[None]:
     """Apply one shared size limit to all files that are read inside the block. Raises InvalidInput."""
-    from consensus.encoding.expansion_limits import TooLarge, limit_document_expansion
-
     try:
         with limit_document_expansion("aliases and variables"):
             yield
@@ -35,12 +38,6 @@ def read_documents(given: str) -> Iterator[Any]:
         return
     if file.name.lower() in ("kustomization", "kustomization.yaml", "kustomization.yml"):
         raise InvalidInput(f"{file} is for kustomize: `kubectl kustomize {file.parent} | hivemind apply -f -`")
-    import yaml
-
-    from api.formats import go_yaml
-    from consensus.encoding import bounded_yaml
-    from consensus.encoding.expansion_limits import TooLarge
-
     try:
         data = download(given, "--file") if given.startswith(URL_PREFIXES) else read(file)
         text = decode_file(data)

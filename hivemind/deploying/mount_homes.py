@@ -10,7 +10,9 @@ from hivemind.client.address import path_part
 from hivemind.client.errors import ApiError
 from hivemind.deploying.connection import Connection, fetch_all_rows
 lazy from api.formats.compose.loader.loading import Project
-lazy from api.formats.compose.mounts.facts import ProjectFacts, SourceHome
+lazy from api.formats.compose.mounts.facts import ProjectFacts, ResolvedMounts, SourceHome
+lazy from api.formats.compose.mounts.layout import Surroundings, resolve_homes
+lazy from consensus.model.volume import Volume
 
 
 class ClusterResolver:
@@ -23,10 +25,6 @@ class ClusterResolver:
 
     def resolve(self, facts: ProjectFacts) -> Mapping[str, SourceHome]:
         """Return the homes of the sources. Raises ClientError, also if a mount needs a decision."""
-        from api.formats.compose.mounts.facts import ResolvedMounts
-        from api.formats.compose.mounts.layout import Surroundings, resolve_homes
-        from consensus.model.volume import Volume
-
         if self._connection is None:
             return resolve_homes(facts, {})
         path, body = f"/stacks/{path_part(self._stack)}/mounts", msgspec.to_builtins(facts)

@@ -10,6 +10,7 @@ from hivemind.deploying.folder_conflict_choices import FolderConflictChoices
 from hivemind.deploying.project_deploy import sync_folders_to_volumes
 from hivemind.deploying.service_selection import select_services
 lazy from api.formats.compose.loader.loading import Project
+lazy from hivemind.deploying import builds
 
 
 def prepare_one_off_container(
@@ -28,12 +29,10 @@ def prepare_one_off_container(
 
     With `build`, images are rebuilt even if they are up to date. Raises DeployError or ClientError.
     """
-    from hivemind.deploying.builds import build_images, find_outdated_builds, list_builds, replace_builds_with_images
-
     own, chosen = connection.with_namespace(project.name), select_services(project, [service], with_needed=dependencies)
     with ExitStack() as clones:
-        builds = list_builds(project, clones, report, chosen.document["services"])
-        build_images(own, list(find_outdated_builds(own, builds, again=build)), report)
+        wanted = builds.list_builds(project, clones, report, chosen.document["services"])
+        builds.build_images(own, list(builds.find_outdated_builds(own, wanted, again=build)), report)
     if chosen.folders:
         changes, _ = sync_folders_to_volumes(own, chosen, choices, report, dry_run=False)
         for name in sorted(name for name, change in changes.items() if change == "update"):
@@ -44,7 +43,7 @@ def prepare_one_off_container(
                 )
             )
     body = {
-        "compose": replace_builds_with_images(project).document_for_deploy,
+        "compose": builds.replace_builds_with_images(project).document_for_deploy,
         "service": service,
         "decrypted": project.decrypted,
         "dependencies": dependencies,

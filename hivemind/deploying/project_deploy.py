@@ -23,6 +23,7 @@ from hivemind.deploying.older_node_fallbacks import put_stack_with_fallbacks
 from hivemind.deploying.submission import DeployMode, SubmittedDeploy, submit_deploy
 lazy from api.formats.compose.loader.loading import Project
 lazy from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.deploying import builds, folder_sync
 
 
 def deploy_project(
@@ -47,7 +48,6 @@ def deploy_project(
     `build_args`, see `list_builds`. The other arguments are the flags of ``stack deploy``. Raises DeployError or
     ClientError.
     """
-    from hivemind.deploying.builds import build_images, find_outdated_builds, list_builds, replace_builds_with_images
 
     def check(project: Project, report: Report) -> dict[str, Any]:
         """Send a dry run, and return its response."""
@@ -59,17 +59,17 @@ def deploy_project(
     project = add_folders_to_adoption(project)
     own, services = connection.with_namespace(project.name), project.document["services"]
     with ExitStack() as clones:
-        builds = [] if build is False else list_builds(whole or project, clones, report, services, build_args)
-        pending = list(find_outdated_builds(own, builds, again=bool(build)))
+        wanted = [] if build is False else builds.list_builds(whole or project, clones, report, services, build_args)
+        pending = list(builds.find_outdated_builds(own, wanted, again=bool(build)))
         if pending:
-            check(replace_builds_with_images(project, pending), ignore_event)
+            check(builds.replace_builds_with_images(project, pending), ignore_event)
             try:
-                build_images(own, pending, report)
+                builds.build_images(own, pending, report)
             except DeployError as error:
                 error.args = (f"{error}\nNothing was deployed.\nNext: correct the cause above, then deploy again",)
                 raise
             report(BuildsFinished())
-    project = replace_builds_with_images(project)
+    project = builds.replace_builds_with_images(project)
     has_binds = any(each["type"] == "bind" for service in services.values() for each in service.get("volumes", ()))
     # Do a dry run first, because folder edits cannot be rolled back. It also reports which services will wait for host
     # paths.
@@ -108,21 +108,20 @@ def dry_run_project(
     adopt: bool = False,
 ) -> dict[str, Any]:
     """Do a dry run of deploying the project, and return the response, including the fields that would change."""
-    from hivemind.deploying.builds import (
-        find_outdated_builds,
-        label_unbuilt_images_in_plan,
-        list_builds,
-        replace_builds_with_images,
-    )
-
     own, project = connection.with_namespace(project.name), add_folders_to_adoption(project)
     with ExitStack() as clones:
-        builds = [] if build is False else list_builds(project, clones, report)
-        pending = list(find_outdated_builds(own, builds, again=bool(build)))
+        wanted = [] if build is False else builds.list_builds(project, clones, report)
+        pending = list(builds.find_outdated_builds(own, wanted, again=bool(build)))
     answer = _send_deploy(
-        connection, replace_builds_with_images(project, pending), report, {}, prune=prune, adopt=adopt, dry_run=True
+        connection,
+        builds.replace_builds_with_images(project, pending),
+        report,
+        {},
+        prune=prune,
+        adopt=adopt,
+        dry_run=True,
     )
-    label_unbuilt_images_in_plan(answer)
+    builds.label_unbuilt_images_in_plan(answer)
     report_adoption_plan(answer, report)
     project = omit_folders_adopted_by_node(project, answer)
     _report_compose_differences(answer, report)
@@ -144,8 +143,6 @@ def sync_folders_to_volumes(
     Returns the change to each volume ("create" or "update"), and the services whose containers must be replaced as a
     result.
     """
-    from hivemind.deploying import folder_sync
-
     folder_sync.validate_conflict_choices(project, choices)
     volumes = fetch_volumes(connection, project.name)
     homes = {each["name"]: folder_sync.ALL_NODES if each["type"] == "folder" else each["node_id"] for each in volumes}

@@ -29,9 +29,23 @@ from hivemind.deploying.generated_project import (
 from hivemind.deploying.input_files import read
 from hivemind.deploying.sops import SopsKeyring
 from hivemind.deploying.stack_inputs import StackVariablesResponse, fetch_stack_variables
-lazy from api.formats.compose.loader.loading import Project
+lazy from api.compose_syntax.errors import ComposeError
+lazy from api.formats.compose.loader.build_secrets import drop_build_only_secrets, make_build_secret_readers
+lazy from api.formats.compose.loader.loading import (
+    FILE_NAMES,
+    Project,
+    derive_project_name_from_folder,
+    find_project_name,
+    load,
+    read_project_variables,
+)
+lazy from api.formats.compose.loader.local_files import embed_local_files
+lazy from api.formats.compose.loader.mounted_paths import list_project_bind_mounts
+lazy from api.formats.compose.loader.source_files import collect_source_files
 lazy from api.formats.detection.compose_generation import GeneratedProject
 lazy from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.deploying.decrypted_variables import add_decrypted_variables
+lazy from hivemind.deploying.mount_homes import ClusterResolver
 
 
 class BuildWithoutComposeOptions(Struct, frozen=True, kw_only=True):
@@ -96,11 +110,6 @@ def read_project(
     treat like stack variables: if there is no ``.env``, they are passed on to the services. For `secret_values`, see
     `load`. `is_checkout` says that the files are the cluster's temporary checkout of a repository. Raises InvalidInput.
     """
-    from api.compose_syntax.errors import ComposeError
-    from api.formats.compose.loader.loading import FILE_NAMES, find_project_name, load, read_project_variables
-    from api.formats.compose.loader.source_files import collect_source_files
-    from hivemind.deploying.decrypted_variables import add_decrypted_variables
-
     keyring = keyring or SopsKeyring.from_environment(environment)
     reader = _ProjectReader(read_file, keyring, {})
     contents, remembered, decrypt = reader.contents, reader.read, keyring.open
@@ -187,8 +196,6 @@ def _report_generated_project(
     report: Report,
 ) -> None:
     """Report what was detected in the working directory, and warn about its variables."""
-    from api.formats.compose.loader.loading import read_project_variables
-
     here = Path.cwd()
     for line in describe_detected_settings(name, generated, inputs.build):
         report(Notice(line))
@@ -213,12 +220,6 @@ def _embed_mounted_files(
     is_checkout: bool,
 ) -> Project:
     """Return the project with the local files that it mounts, and with readers for its build secrets."""
-    from api.formats.compose.loader.build_secrets import drop_build_only_secrets, make_build_secret_readers
-    from api.formats.compose.loader.loading import derive_project_name_from_folder
-    from api.formats.compose.loader.local_files import embed_local_files
-    from api.formats.compose.loader.mounted_paths import list_project_bind_mounts
-    from hivemind.deploying.mount_homes import ClusterResolver
-
     if (
         connection is not None
         and ".." in first_file.parts

@@ -14,10 +14,14 @@ from pathlib import Path
 from typing import Any
 
 from msgspec import Struct, field
+lazy import pyrage
+lazy from cryptography.exceptions import InvalidTag
+lazy from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from consensus.model.secret_references import MIN_SECRET_DIGITS
 from hivemind.deploying.errors import InvalidInput
 from hivemind.system.secret_files import BadSecretFile, read_secret_file
+lazy from hivemind.deploying.sops_documents import decrypt_json, decrypt_yaml, load_yaml
 
 KEY_VARIABLE = "SOPS_AGE_KEY"
 _FILE_VARIABLE = "SOPS_AGE_KEY_FILE"
@@ -82,8 +86,6 @@ class SopsKeyring(Struct, frozen=True):
             raise Undecryptable("in the format INI, which is not read: encrypt it with `--input-type binary`")
         if not _TREE.search(data):
             return data
-        from hivemind.deploying.sops_documents import decrypt_json, decrypt_yaml, load_yaml
-
         is_json = data.lstrip().startswith(b"{")
         documents = [json.loads(data)] if is_json else load_yaml(data)
         if not all(isinstance(each, dict) and "sops" in each for each in documents):
@@ -122,8 +124,6 @@ class SopsKeyring(Struct, frozen=True):
         return "".join(name + "=" + value.decode().replace("\n", "\\n") + "\n" for name, value in opened).encode()
 
     def _make_file_decryptor(self, metadata: Mapping[str, Any]) -> _FileDecryptor:
-        import pyrage
-
         if not (entries := metadata.get("age")):
             raise Undecryptable("not with age alone: other kinds of keys, and groups of keys, are not read")
         lines = [line.strip() for line in self.read_keys().splitlines()]
@@ -152,8 +152,6 @@ class _FileDecryptor:
     """
 
     def __init__(self, key: bytes, metadata: Mapping[str, Any], on_value: Callable[[str], object]) -> None:
-        from cryptography.hazmat.primitives.ciphers.aead import AESGCM
-
         self._aes, self._metadata, self._on_value = AESGCM(key), metadata, on_value
         self._sums_all = str(metadata.get("mac_only_encrypted")).lower() != "true"
         self._sum = hashlib.sha512(b"" if self._sums_all else _MAC_ONLY_ENCRYPTED_PREFIX)
@@ -191,8 +189,6 @@ class _FileDecryptor:
             raise Undecryptable("was changed without it, as by a merge: `sops edit --ignore-mac` seals it again")
 
     def _decrypt_value(self, value: str, path: str) -> bytes:
-        from cryptography.exceptions import InvalidTag
-
         if (found := _ENCRYPTED_VALUE.fullmatch(value)) is None:
             raise ValueError("not a sealed value")
         data, nonce, tag = map(base64.b64decode, found.groups()[:3])

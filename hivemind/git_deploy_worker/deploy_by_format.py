@@ -38,6 +38,15 @@ from hivemind.progress.events import print_event
 from hivemind.progress.stack_progress import wait_for_submitted_deploy
 from hivemind.terminal.notes_and_exit_codes import warn
 from runtime.pipelines.deploy_process_protocol import MASK_PREFIX, READ_PATH_PREFIX, WAITING_MARKER, DeployRequest
+lazy from api.formats.helm.charts.model import overlay_values
+lazy from hivemind.deploying.helm_charts import (
+    find_release,
+    install_or_upgrade,
+    load_values,
+    make_chart_request_fields,
+    make_decrypted_values_field,
+)
+lazy from hivemind.progress.helm_hook_progress import wait_for_release_hooks
 
 _HOOK_START_TIMEOUT_S = 600.0
 """How long a Helm hook may take to start. Once it is running, only the pipeline's timeout limits it."""
@@ -247,16 +256,6 @@ def _deploy_manifests(
 def _deploy_chart(
     connection: OutputConnection, request: DeployRequest, folder: Path, files: Sequence[Path], variables: dict[str, str]
 ) -> SubmittedDeploy:
-    from api.formats.helm.charts.model import overlay_values
-    from hivemind.deploying.helm_charts import (
-        find_release,
-        install_or_upgrade,
-        load_values,
-        make_chart_request_fields,
-        make_decrypted_values_field,
-    )
-    from hivemind.progress.helm_hook_progress import wait_for_release_hooks
-
     values: dict[str, Any] = {}
     keyring = _make_sops_keyring(request)
     for file in files:

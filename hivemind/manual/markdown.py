@@ -21,9 +21,6 @@ class Section(Struct, frozen=True):
 
 @cache
 def create_parser() -> MarkdownIt:
-    # Imported lazily, because the import takes 0.1 s.
-    from markdown_it import MarkdownIt
-
     return MarkdownIt("commonmark", {"html": True}).enable("table")
 
 

@@ -8,6 +8,9 @@ from consensus.model.credential_detection import CREDENTIAL
 from hivemind.client.address import path_part
 from hivemind.progress.connection import OutputConnection
 from hivemind.terminal.printing import extract_and_print_warnings, print_in_output_format
+lazy from hivemind.progress.app_progress import wait_for_replicas
+lazy from hivemind.progress.deployment_progress import wait_for_deployment
+lazy from hivemind.progress.replication_progress import list_volumes_to_await_replication, wait_for_replication
 
 _CHANGE_COLUMNS = {"CHANGE": "change", "KIND": "kind", "NAME": "name"}
 
@@ -36,8 +39,6 @@ def wait_for_changed_apps_and_volumes(
 
     Exits with status 1 if an app fails or takes longer than `timeout_s`.
     """
-    from hivemind.progress.replication_progress import list_volumes_to_await_replication, wait_for_replication
-
     for change in changes:
         wait_for_app_change(connection, change, timeout_s)
     wait_for_replication(connection, list_volumes_to_await_replication(changes))
@@ -45,9 +46,6 @@ def wait_for_changed_apps_and_volumes(
 
 def wait_for_app_change(connection: OutputConnection, change: dict[str, Any], timeout_s: float) -> None:
     """Wait for a changed app's deployment, or for its replicas if it has none. Exits with status 1 on failure."""
-    from hivemind.progress.app_progress import wait_for_replicas
-    from hivemind.progress.deployment_progress import wait_for_deployment
-
     if change.get("deployment_id"):
         wait_for_deployment(connection, change["deployment_id"], timeout_s)
     elif change["kind"] == "app" and change["change"] != "delete":

@@ -7,6 +7,8 @@ import click
 
 from consensus.model.failure_advice import ADVICE, suggest_next_step, suggest_remedy
 from hivemind.client.address import path_part
+lazy from consensus.model.legacy_messages import parse_task_findings
+lazy from hivemind.client import ApiError, ClientError
 lazy from hivemind.client._async.requests import AsyncRequests
 lazy from hivemind.deploying.connection import Connection
 
@@ -67,9 +69,6 @@ def has_finding(container: Mapping[str, Any], *kinds: str) -> bool:
     """Return whether a container from the API has a finding of one of these kinds. Also handles older nodes."""
     if "findings" in container:
         return any(finding["kind"] in kinds for finding in container["findings"])
-    # Imported lazily, so that listings from current nodes do not pay for the import.
-    from consensus.model.legacy_messages import parse_task_findings
-
     return any(finding.kind in kinds for finding in parse_task_findings(container.get("message", "")))
 
 
@@ -110,8 +109,6 @@ async def explain_non_serving_containers(client: AsyncRequests, app: str, *, is_
 
     A container that is still starting gets advice only if `is_overdue`, when the user's wait for it has ended.
     """
-    from hivemind.client import ClientError
-
     details = await client.get(f"/apps/{path_part(app)}")
     containers, argument = details["containers"], _format_app_argument(app, details.get("namespace", client.namespace))
     texts = []
@@ -143,8 +140,6 @@ async def _fetch_health_check_error(client: AsyncRequests, container_id: str) ->
 
 
 async def _fetch_last_log_lines(client: AsyncRequests, container_id: str) -> str:
-    from hivemind.client import ApiError
-
     try:
         logs = (await client.get(f"/containers/{path_part(container_id)}/logs", tail=_LOG_LINES))["logs"]
     except ApiError as error:

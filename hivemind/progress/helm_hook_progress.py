@@ -9,6 +9,8 @@ from hivemind.client.address import path_part
 from hivemind.progress.connection import OutputConnection
 from hivemind.terminal.notes_and_exit_codes import ExitCode
 lazy from hivemind.client import Client
+lazy from hivemind.progress.polling import poll_until
+lazy from hivemind.terminal.progress import show_bar
 
 _IN_PROGRESS_STATUSES = ("pending-install", "pending-upgrade", "pending-rollback", "uninstalling", "testing")
 
@@ -19,9 +21,6 @@ def wait_for_release_hooks(connection: OutputConnection, name: str, *, exits: bo
     With `exits`, exit with status 1 if the change failed. There is no timeout here, because the node that executes the
     change enforces it.
     """
-    # Imported lazily, because it is slow and most chart commands do not wait.
-    from hivemind.terminal.progress import show_bar
-
     with show_bar(f"{name}: hooks are running"):
         release = connection.run(lambda client: _poll_release(client, connection.namespace or "default", name))
     if release is not None and release["message"] and exits:
@@ -31,8 +30,6 @@ def wait_for_release_hooks(connection: OutputConnection, name: str, *, exits: bo
 
 
 async def _poll_release(client: Client, namespace: str, name: str) -> dict[str, Any] | None:
-    from hivemind.progress.polling import poll_until
-
     known = True
 
     async def look() -> bool:

@@ -9,6 +9,7 @@ import click
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import Connection
 lazy from hivemind.client import Client
+lazy from hivemind.progress.polling import poll_until
 
 
 def get_newest_run_id(job: Mapping[str, Any]) -> str:
@@ -30,7 +31,6 @@ def wait_for_newest_run(connection: Connection, name: str, timeout_s: float) -> 
 
 def wait_for_run(connection: Connection, name: str, run_id: str, timeout_s: float = math.inf) -> None:
     """Wait for a run of the job `name`. Raises click.ClickException if it fails or exceeds `timeout_s`."""
-    from hivemind.progress.polling import poll_until
 
     async def work(client: Client) -> dict[str, Any]:
         run: dict[str, Any] = {"finished_at": None}

@@ -34,6 +34,7 @@ from hivemind.terminal.status_lines import can_stderr_redraw_lines
 from hivemind.terminal.step_list import show_step_list
 lazy from hivemind.client import Client
 lazy from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.progress.client_driven_deploy import TwoStageDeploy
 
 _MAX_URLS = 3
 _MAX_EXPLAINED_SERVICES = 3
@@ -63,8 +64,6 @@ def wait_for_submitted_deploy(
         print_result_and_require_success(submission.stack, deploy, submission.warn_of_irreversible_volume_edits())
         print_stack_urls(own, submission.stack)
         return deploy
-    from hivemind.progress.client_driven_deploy import TwoStageDeploy
-
     try:
         TwoStageDeploy(own, submission, timeout_s).complete_or_roll_back()
     except DeployError as error:

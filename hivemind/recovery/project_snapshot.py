@@ -7,6 +7,7 @@ from hivemind.recovery.export.exportable_point import ExportError
 from runtime.backups.repository.repository import Repository
 from runtime.stores.retries import StoreUnavailable
 from runtime.stores.store import StoreError
+lazy from hivemind.recovery.export.stacks import StackRecoveryPoint
 
 
 async def add_compose_project_snapshot(
@@ -16,8 +17,6 @@ async def add_compose_project_snapshot(
 
     Hivemind's own restores do not need the snapshot, so most errors only produce the warning. Raises StoreUnavailable.
     """
-    from hivemind.recovery.export.stacks import StackRecoveryPoint
-
     try:
         files = await StackRecoveryPoint(repository, point).build_restic_project(contents)
         return replace(point, project=await repository.write_compose_project(point, files)), ""

@@ -15,6 +15,9 @@ from consensus.store.state import State
 from hivemind.orchestrator.leader_only import run_while_leader
 from hivemind.orchestrator.raft_view import RaftView
 from runtime.supervision.error_boundary import catch_and_report
+lazy from api.compose_syntax.errors import ComposeError
+lazy from api.stacks.mounts.derivation import derive_sources
+lazy from api.stacks.source.stored_files import decompress_files
 
 log = structlog.get_logger()
 
@@ -71,11 +74,6 @@ def _describe_inputs(state: State, stack: str) -> object:
 
 
 def _derive(state: State, stack: str, stored: bytes) -> RecordSources | None:
-    # Imported here, because most daemons never need the compose loader.
-    from api.compose_syntax.errors import ComposeError
-    from api.stacks.mounts.derivation import derive_sources
-    from api.stacks.source.stored_files import decompress_files
-
     if state.get_indexed_keys(secondary_indexes.OPEN_DEPLOYS, stack):
         return None  # The files are those of the new version, and the mounts may still be those of the old.
     try:

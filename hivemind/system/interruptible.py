@@ -2,6 +2,9 @@
 
 import sys
 from collections.abc import Awaitable, Callable
+lazy import signal
+
+lazy import trio
 
 
 def run_interruptible[*Arguments, T](
@@ -12,8 +15,6 @@ def run_interruptible[*Arguments, T](
     Ctrl-C raises KeyboardInterrupt, possibly wrapped in an exception group. Without `can_prompt`, only the
     main task gets it, at a checkpoint, and the other tasks are cancelled.
     """
-    import trio
-
     # Trio lets Ctrl-C interrupt the spawning of a task, and the nursery then waits forever for a task that never runs.
     # Deferring every Ctrl-C to a checkpoint would also fix that, but a terminal prompt has no checkpoint.
     trio.lowlevel.enable_ki_protection(trio.Nursery.start_soon)
@@ -23,8 +24,6 @@ def run_interruptible[*Arguments, T](
 
 def list_termination_signals() -> tuple[int, ...]:
     """Return this platform's termination signals, other than Ctrl-C."""
-    import signal
-
     if sys.platform == "win32":
         return signal.SIGTERM, signal.SIGBREAK
     return signal.SIGTERM, signal.SIGHUP

@@ -11,6 +11,8 @@ import re
 import sys
 from typing import BinaryIO, TextIO
 
+lazy from click import _compat
+
 _CONTROL = re.compile(r"(?!\x1b\[[0-9;:]*m)[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f]")
 _UNFINISHED_COLOUR = re.compile(r"\x1b(?:\[[0-9;:]{0,64})?\Z")
 _STDOUT = 1
@@ -39,8 +41,6 @@ def install_output_escaping() -> None:
 
 def _prepare_windows_streams() -> None:
     """On Windows, use UTF-8 and Unix newlines for pipes and files, and stop click from bypassing the filter."""
-    from click import _compat
-
     # click would write directly to the console handle. It need not, because Python's own streams support all
     # characters.
     vars(_compat)["_get_windows_console_stream"] = lambda stream, encoding, errors: None

@@ -3,6 +3,7 @@
 import re
 from collections.abc import Mapping, Sequence
 from typing import Any
+lazy from datetime import UTC, datetime
 
 _SIZES = re.compile(
     r"(?!total$)(?:(?:memory|disk|storage|network|block)_)?(?:total|available|usage|rx|tx|read|write|size|bytes)"
@@ -34,8 +35,6 @@ def format_relative_time(text: str, now_s: float) -> str:
     """Format an API timestamp as ``5m ago`` or ``in 89d``. Any other text is returned unchanged."""
     if not _TIME.fullmatch(text):
         return text
-    from datetime import UTC, datetime
-
     past_s = now_s - datetime.fromisoformat(text).astimezone(UTC).timestamp()
     unit, length_s = next((unit for unit in _UNITS_S if abs(past_s) >= 2 * unit[1]), _UNITS_S[-1])
     number = f"{abs(past_s) // length_s:.0f}{unit}"

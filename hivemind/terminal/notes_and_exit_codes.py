@@ -5,6 +5,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
+lazy import shutil
 
 import click
 
@@ -27,9 +28,6 @@ class ExitCode(enum.IntEnum):
 def print_note(text: str) -> None:
     """Print a line to standard error, word-wrapped if that is a terminal."""
     if sys.stderr.isatty():
-        # Imported lazily, because shutil also imports three compression modules.
-        import shutil
-
         text = click.wrap_text(text, shutil.get_terminal_size().columns, subsequent_indent="  ")
     click.echo(text, err=True)
 

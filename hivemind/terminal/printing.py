@@ -6,8 +6,10 @@ import sys
 import time
 from collections.abc import Mapping, Sequence
 from typing import Any
+lazy import shlex
 
 import click
+lazy import yaml
 
 from hivemind.terminal.control_escaping import measure_terminal_width
 from hivemind.terminal.human_formats import format_if_byte_size_field, format_relative_time
@@ -19,6 +21,8 @@ from hivemind.terminal.table import (
     lay_out_row,
     measure_display_width,
 )
+lazy from hivemind.terminal.go_template import render_template
+lazy from hivemind.terminal.json_path import evaluate_custom_columns, render_jsonpath
 
 _UNLIMITED_WIDTH = 2**31 - 1
 _GAP = 2
@@ -62,14 +66,10 @@ def print_in_output_format(
 
 def _print_with_template(output: str, data: Any, headers: bool) -> None:
     """Print `data` in one of kubectl's formats: ``jsonpath=…``, ``go-template=…`` or ``custom-columns=…``."""
-    from hivemind.terminal.json_path import evaluate_custom_columns, render_jsonpath
-
     kind, _, chosen = output.partition("=")
     document = {"items": data} if isinstance(data, list) else data
     try:
         if kind == "go-template":
-            from hivemind.terminal.go_template import render_template
-
             click.echo(render_template(chosen, document), nl=False)
         elif kind == "jsonpath":
             text = render_jsonpath(chosen, document)
@@ -93,8 +93,6 @@ def extract_and_print_warnings(output: str, answer: dict[str, Any]) -> dict[str,
 
 
 def format_yaml(data: Any) -> str:
-    import yaml
-
     def dump(dumper: type[Any]) -> str:
         text: str = yaml.dump(data, Dumper=dumper, sort_keys=False, allow_unicode=True, width=_UNLIMITED_WIDTH)
         return text
@@ -166,8 +164,6 @@ def _format_detail_view_field(name: str, value: Any, room: int | None) -> str:
             header = [key.removesuffix("_id").replace("_count", "s").replace("_", " ").upper() for key in names]
             return "\n".join(line for lines in _lay_out_table([header, *rows], room) for line in lines)
         if name in _COMMANDS:
-            import shlex
-
             return escape_control_characters(shlex.join(map(str, value)))
         if not all(isinstance(item, str) and _WORD.fullmatch(item) for item in value):
             return escape_control_characters(format_yaml(value).strip())

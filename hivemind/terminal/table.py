@@ -7,6 +7,8 @@ import re
 from collections.abc import Iterator, Sequence
 from itertools import zip_longest
 
+lazy from rich.cells import cell_len
+
 _CONTROL = re.compile(r"[\x00-\x09\x0b-\x1f\x7f-\x9f]")
 _NARROW = re.compile("[ -~°-ʯ‘-…▀-▟]*")
 """Matches text that is known to be single-width: ASCII, accented letters, quotation marks and graph bars.
@@ -96,8 +98,6 @@ def measure_display_width(text: str) -> int:
     """
     if text.isascii() or _NARROW.fullmatch(text):
         return len(text)
-    from rich.cells import cell_len
-
     return cell_len(text)
 
 

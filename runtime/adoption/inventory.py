@@ -26,6 +26,7 @@ from runtime.container_access import EngineRefusal, EngineTrouble, LayerData
 from runtime.engine.base import ContainerInspection, ContainerState, Engine, ForeignContainerDetails, Mount
 from runtime.engine.errors import ContainerNotFound, EngineError, ImageNotFound
 from runtime.peers.rpc import NodeRpc, Service
+lazy from runtime.volumes.layers.data_detection import find_layer_data
 
 log = structlog.get_logger()
 
@@ -291,8 +292,6 @@ class ProjectInspector:
         )
 
     async def _scan_writable_layers(self, containers: Sequence[ProjectContainer]) -> dict[str, list[LayerData]]:
-        from runtime.volumes.layers.data_detection import find_layer_data
-
         found = {}
         with trio.move_on_after(_SCAN_TIMEOUT_S):
             for each in containers:

@@ -7,6 +7,7 @@ import tempfile
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing
 from pathlib import Path
+lazy import sqlite3
 
 import trio
 from msgspec import Struct
@@ -105,8 +106,6 @@ def _share_with_trivy(source: Path, target: Path) -> None:
 
 
 def _write_empty_java_index(path: Path) -> None:
-    import sqlite3
-
     try:
         with closing(sqlite3.connect(path)) as index:
             index.executescript(_EMPTY_JAVA_INDEX)

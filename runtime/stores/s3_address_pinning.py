@@ -11,6 +11,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 import trio
+lazy from botocore.httpsession import NewConnectionError
 
 Address = IPv4Address | IPv6Address
 Resolve = Callable[[str, int], Awaitable[Sequence[Address]]]
@@ -23,8 +24,6 @@ def pin_addresses(client: Any, resolve: Resolve) -> None:
     Requests must run in trio's worker threads. A request raises the errors of `resolve`, except that an OSError (a name
     with no address) becomes a connection failure.
     """
-    from botocore.httpsession import NewConnectionError
-
     checked: dict[tuple[str, int], Sequence[Address]] = {}
 
     def check(request: Any, **_: object) -> None:

@@ -19,6 +19,12 @@ from typing import IO, Any
 import httpx2
 import structlog
 import trio
+lazy from botocore import exceptions
+lazy from botocore.config import Config
+lazy from botocore.exceptions import ClientError
+lazy from botocore.httpsession import URLLib3SSLError
+lazy from botocore.parsers import ResponseParserError
+lazy from botocore.session import Session
 
 from consensus.model.backup import S3Target
 from runtime.outgoing_tls import provide_combined_ca_bundle
@@ -78,8 +84,6 @@ def _get_shared_data_loader() -> Any:
 
     Parsing the descriptions takes 0.2 s of CPU for each new loader, and stalls the event loop.
     """
-    from botocore.session import Session
-
     return Session().get_component("data_loader")
 
 
@@ -231,8 +235,6 @@ class S3Store:
         return await self._call_with_retries(self._is_versioned, self._prefix + name)
 
     def _is_versioned(self, key: str) -> bool:
-        from botocore.exceptions import ClientError
-
         client, bucket = self._client(), self._target.bucket
         try:
             return bool(client.get_bucket_versioning(Bucket=bucket).get("Status") == "Enabled")
@@ -248,8 +250,6 @@ class S3Store:
         await self._call_with_retries(self._abort_incomplete_uploads, names, is_own)
 
     def _abort_incomplete_uploads(self, names: Sequence[str], is_own: Callable[[str], bool]) -> None:
-        from botocore.exceptions import ClientError
-
         listing = self._client().get_paginator("list_multipart_uploads")
         # MinIO matches the prefix only against whole keys, so ask for each name too.
         for prefix in (self._prefix, *(self._prefix + name for name in names)):
@@ -338,8 +338,6 @@ class S3Store:
         self._client().put_object(Bucket=self._target.bucket, Key=key, **_make_upload_arguments(data))
 
     def _complete_multipart_upload(self, key: str, upload_id: str, parts: list[dict[str, Any]], size: int) -> None:
-        from botocore.exceptions import ClientError
-
         client, bucket = self._client(), self._target.bucket
         try:
             client.complete_multipart_upload(
@@ -356,8 +354,6 @@ class S3Store:
 
         botocore accepts any 200 response as success, even from the web server at a wrong endpoint.
         """
-        from botocore.exceptions import ClientError
-
         try:
             found = self._client().head_object(Bucket=self._target.bucket, Key=key)["ContentLength"]
         except ClientError as error:
@@ -395,8 +391,6 @@ class S3Store:
 
         Not all stores implement batch deletion, and their errors differ.
         """
-        from botocore.exceptions import ClientError
-
         keys = {"Objects": [{"Key": self._prefix + name} for name in names], "Quiet": True}
         try:
             response = self._client().delete_objects(Bucket=self._target.bucket, Delete=keys)
@@ -458,8 +452,6 @@ class S3Store:
         return await self._call_with_retries(self._read_range, self._prefix + name, start, size) if size else b""
 
     def _read_range(self, key: str, start: int, size: int) -> bytes:
-        from botocore.exceptions import ClientError
-
         try:
             answer = self._get_object(key, {"Range": f"bytes={start}-{start + size - 1}"})
         except ClientError as error:
@@ -478,9 +470,6 @@ class S3Store:
             return self._connection.client
 
     def _create_client(self) -> Any:
-        from botocore.config import Config
-        from botocore.session import Session
-
         target, session = self._target, Session()
         session.register_component("data_loader", _get_shared_data_loader())
         # Timestamps in responses are unused, and parsing them would take most of a listing's CPU time.
@@ -532,8 +521,6 @@ class S3Store:
 
     def _run_with_addressing_fallback[T](self, work: Callable[..., T], *arguments: Any) -> T:
         """Run `work`, retrying with virtual-hosted addressing if the store rejects path-style addressing."""
-        from botocore.exceptions import ClientError
-
         style = self._connection.style
         try:
             return work(*arguments)
@@ -549,10 +536,6 @@ class S3Store:
 
     @contextmanager
     def _translate_store_errors(self) -> Iterator[None]:
-        from botocore import exceptions
-        from botocore.httpsession import URLLib3SSLError
-        from botocore.parsers import ResponseParserError
-
         where = self._location_description
         try:
             yield

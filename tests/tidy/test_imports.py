@@ -15,7 +15,7 @@ def module_name(path: Path) -> str:
 
 
 def imports(path: Path, module: str, known: Iterable[str]) -> set[str]:
-    """The modules of `known` that `module` imports anywhere, also under TYPE_CHECKING and in functions."""
+    """The modules of `known` that `module` imports anywhere, also lazily and in functions."""
     package = module if path.stem == "__init__" else module.rpartition(".")[0]
     found = set()
     for node in source(path).imports:

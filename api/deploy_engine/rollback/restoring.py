@@ -45,6 +45,7 @@ from consensus.queries.stacks.migrated_data import has_version_succeeded
 from consensus.queries.stacks.pauses import is_service_stopped
 from consensus.queries.stacks.removed_volumes import get_removed_slots, select_free_volumes
 from consensus.store.state import State
+lazy from api.deploy_engine.rollback.job_mount_versions import pin_scheduled_jobs
 
 
 def plan_object_restore(
@@ -102,8 +103,6 @@ def plan_rollback(
         secrets: the secrets that get new versions.
         keeps_secrets: whether the secrets that only jobs mount keep their current values.
     """
-    from api.deploy_engine.rollback.job_mount_versions import pin_scheduled_jobs
-
     apps, jobs, warnings = dict(replaced.apps), dict(replaced.jobs), []
     completed = frozenset(
         name

@@ -25,6 +25,7 @@ from consensus.model.secret_references import (
     mask_secret_values,
 )
 from consensus.queries.apps.unresolved_secret_references import UnresolvedSecretReference
+lazy from api.formats.compose.loader.normalisation import convert_field_after_substitution
 
 _UNSELECTED = "x-hivemind-unselected"
 _SERVICES = ("services", _UNSELECTED)
@@ -78,8 +79,6 @@ def substitute_secret_values(
     `labels_make_routes` says whether Traefik labels are translated into routes, which expose their contents. It is
     false if an app runs Traefik itself. Raises TooLarge.
     """
-    from api.formats.compose.loader.normalisation import convert_field_after_substitution
-
     notes: list[DeployNote] = []
     missing: list[UnresolvedSecretReference] = []
     used: dict[str, str] = {}

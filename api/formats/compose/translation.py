@@ -30,6 +30,8 @@ from consensus.queries.apps.unresolved_secret_references import describe_unresol
 from consensus.queries.mount_sources.source_homes import map_stack_volumes
 from consensus.store.state import State
 from consensus.store.tables import list_keys, list_rows_by_label
+lazy from api.formats.compose.aliases import add_dns_aliases_to_apps
+lazy from api.formats.compose.project import translate_project
 
 
 def _find_traefik_app_outside_stack(state: State, stack: str) -> str:
@@ -61,11 +63,6 @@ def translate_stack(
 
 
 def _translate_substituted_project(state: State, compose: Mapping[str, Any], stack: str, proxy: str) -> DesiredObjects:
-    from api.formats.compose.aliases import add_dns_aliases_to_apps
-
-    # Imported here, in the worker thread, so that a daemon that deploys no project saves the memory.
-    from api.formats.compose.project import translate_project
-
     try:
         project = msgspec.convert(compose, ComposeProject, strict=False)
     except msgspec.ValidationError as error:

@@ -14,6 +14,7 @@ from consensus.queries.namespace_authorization import make_namespace_lookup
 from consensus.queries.rollouts.first_start import explain_failed_first_start, find_monitoring_end_s
 from consensus.store.name_resolution import find_or_make_row_key
 from runtime.container_access import LINES, GatewayError, truncate_log_tail
+lazy from api.containers.masked_logs import MaskedLogReader
 
 _LOG_TIMEOUT_S = 5.0
 _POLL_INTERVAL_S = 1.0
@@ -60,8 +61,6 @@ async def wait_for_hook(
 
 async def _fetch_last_log_lines(deps: Deps, run: Run) -> Sequence[str]:
     """Return the last log lines of the run's latest attempt, with secrets masked."""
-    from api.containers.masked_logs import MaskedLogReader
-
     reader = MaskedLogReader(deps.containers, deps.replica, deps.secret_values.open)
     tasks = [task for task in deps.replica.state.list_run_tasks(run) if task.node_id is not None]
     if not tasks:

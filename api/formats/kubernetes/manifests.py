@@ -53,6 +53,10 @@ from consensus.model.namespace import make_valid_name
 from consensus.model.network_policy import NetworkPolicy
 from consensus.model.volume import Volume
 from consensus.model.volume_group import PolicyRequest
+lazy from api.formats.kubernetes.ingress import VERSION, deduplicate_routes, translate_ingress
+lazy from api.formats.kubernetes.ingress_annotations import refuse_service_access_annotations
+lazy from api.formats.kubernetes.network_policies import NotCarried, translate_policy
+lazy from api.formats.kubernetes.pod import PodTranslator
 
 Document = Mapping[str, Any]
 _APP_ONLY_CHECKS = ("readiness_check", "startup_check")
@@ -298,8 +302,6 @@ class _ManifestTranslator:
     # -- apps and jobs
 
     def _map_pod(self, place: str, template: PodTemplate, claims: frozenset[str] = frozenset()) -> dict[str, Any]:
-        from api.formats.kubernetes.pod import PodTranslator
-
         self._pods.append(template.spec)
         labels: Labels = (template.metadata.labels if template.metadata is not None else None) or {}
         contents = ChainMap(cast("dict[Any, Any]", self._contents), cast("dict[Any, Any]", self._existing))
@@ -462,9 +464,6 @@ class _ManifestTranslator:
         return settings
 
     def _add_routes(self, apps: Mapping[str, dict[str, Any]]) -> None:
-        from api.formats.kubernetes.ingress import VERSION, deduplicate_routes, translate_ingress
-        from api.formats.kubernetes.ingress_annotations import refuse_service_access_annotations
-
         routes: dict[str, list[dict[str, Any]]] = {}
         behind: set[str] = set()
 
@@ -575,8 +574,6 @@ class _ManifestTranslator:
                     yield share.name, share
 
     def _map_network_policies(self, apps: Mapping[str, Mapping[str, Any]]) -> Iterator[tuple[str, NetworkPolicy]]:
-        from api.formats.kubernetes.network_policies import NotCarried, translate_policy
-
         def port_numbers(protocol: str, name: str) -> list[int]:
             ports = (port for app in apps.values() for port in app["ports"])
             return sorted(

@@ -18,6 +18,7 @@ from consensus.apply.stack_change_blockers import find_target_spec
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.namespace import qualify_name, strip_namespace
 from consensus.store.state import State
+lazy from api.formats.kubernetes.ingress import translate_ingress
 
 Fields = dict[str, Any]
 """The fields of an app, or of one of its ports."""
@@ -166,7 +167,6 @@ def drop_settings_from_manifests(app: AppSpec, documents: Sequence[Mapping[str, 
 
     Raises msgspec.ValidationError if one of them is malformed.
     """
-    from api.formats.kubernetes.ingress import translate_ingress
 
     def specs(kind: str) -> Iterator[tuple[str, Any]]:
         found = (each for each in documents if each.get("kind") == kind)

@@ -69,6 +69,7 @@ from consensus.model.secret_references import REFERENCE
 from consensus.queries.deploys.git_stacks import find_stack_pipeline
 from consensus.store.state import State
 from consensus.store.tables import list_keys
+lazy from api.formats.compose.server_side_parsing import read_project
 
 _INLINE_SOURCE = "folder"
 """The source name of a template that was sent with the request."""
@@ -417,8 +418,6 @@ def _parse_project(
     variables: Mapping[str, str] = {},
     secret_values: Mapping[str, str] = {},
 ) -> _ParsedProject:
-    from api.formats.compose.server_side_parsing import read_project
-
     read = read_project(stack, files, present, is_whole=True, stack_variables=variables)
     return _ParsedProject(read, translate_stack(state, read.compose, stack, secret_values=secret_values))
 

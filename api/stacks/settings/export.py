@@ -20,6 +20,7 @@ from consensus.model.secret_references import PREFIX
 from consensus.model.sizes_and_durations import memory_bytes
 from consensus.model.spec_patch import apply_patch, format_dotted_path
 from consensus.model.stack_settings import ServiceSettings, StackSettings, Variable
+lazy from api.stacks.settings.service_export import PROJECT_NAME, export_extending_service, export_spec_as_service
 
 _LIMITS = {
     "cpu": ("reservations", "cpus"),
@@ -56,8 +57,6 @@ def export_settings_to_files(files: ComposeFiles, settings: StackSettings, runni
 
     Secret values are omitted, and so are the settings of services that are not in `running`.
     """
-    from api.stacks.settings.service_export import PROJECT_NAME
-
     if variables := _select_dot_env_variables(files, settings):
         text = files.variables + "\n" * (files.variables[-1:] not in ("", "\n"))
         environment = {name: value for name, value in files.environment.items() if name not in variables}
@@ -164,8 +163,6 @@ def _add_database_connections(
 
 def _export_service_fields(name: str, settings: ServiceSettings, running: Any) -> tuple[dict[str, Any], list[str]]:
     """Return the compose keys for an added or patched service, and the fields that compose cannot express."""
-    from api.stacks.settings.service_export import export_extending_service, export_spec_as_service
-
     if settings.extends:
         return export_extending_service(running, settings.extends)
     base = settings.spec or type(running)(name=name, image=running.image)

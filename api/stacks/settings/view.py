@@ -29,6 +29,7 @@ from consensus.model.stack_build_settings import StackBuild
 from consensus.model.stack_settings import Amount, Engine, OverriddenFileValues, StackSettings, Variable
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.deploys.stack_deploys import find_row_by_name
+lazy from api.formats.compose.loader.source_files import find_variable_names
 
 Source = Literal["setting", "files", "template", "secret", "manual", "database", "extends"]
 
@@ -187,8 +188,6 @@ async def describe_settings(call: Call, stack: str) -> StackSettingsAnswer:
 def _describe_stack_variables(
     settings: StackSettings, files: ComposeFiles | None, origin: Source, hidden: set[str]
 ) -> dict[str, StackVariable]:
-    from api.formats.compose.loader.source_files import find_variable_names
-
     given, used = {}, None
     if files is not None:
         given = parse_stored_dot_env(files)

@@ -25,6 +25,7 @@ from api.formats.compose.secret_fields import select_exposed_secrets
 from api.formats.compose.translation import list_existing_stack_objects, translate_stack
 from consensus.model.database_variables import FALLBACK_PREFIX
 from consensus.model.secret_references import describe_build_arg_leak, format_secret_exposure_warning, list_variables
+lazy from api.formats.compose.server_side_parsing import read_project
 
 BuildArguments = dict[str, dict[str, Any]]
 
@@ -60,8 +61,6 @@ async def read_files(
     `new_secrets` names the secrets that the request creates. Like existing secrets, they need no source file. Raises
     InvalidRequest if the files are invalid, or cannot be read on this node.
     """
-    from api.formats.compose.server_side_parsing import read_project
-
     state = call.state
     present = list_existing_stack_objects(state, stack)
     present = replace(present, images=(), builds={}, secrets={*present.secrets, *new_secrets})

@@ -17,6 +17,7 @@ from consensus.encoding.expansion_limits import TooLarge
 from consensus.model.database_variables import DATABASE_PREFIX, FALLBACK_PREFIX
 from consensus.model.secret_references import REFERENCE
 from consensus.model.stack_settings import StackSettings
+lazy from api.formats.compose.loader.source_files import find_variable_names
 
 _WITHOUT_DEFAULT = re.compile(r"\$(?:(\w+)|\{(\w+)(?:\}|:?\?))")
 
@@ -31,8 +32,6 @@ def parse_stored_dot_env(files: ComposeFiles) -> dict[str, str]:
 
 def select_used_database_variables(files: ComposeFiles, variables: Collection[str]) -> list[str]:
     """Return the names in `variables` (the variables of the stack's managed databases) that the files may use."""
-    from api.formats.compose.loader.source_files import find_variable_names
-
     texts = [files.file, files.variables, *(each.content for each in files.files.values())]
     used = {name for text in texts if DATABASE_PREFIX in text for name in find_variable_names(text)}
     used |= {FALLBACK_PREFIX + (found[1] or found[2]) for text in texts for found in _WITHOUT_DEFAULT.finditer(text)}

@@ -6,6 +6,7 @@ import click
 
 from hivemind.cli.connection.session import Session
 from hivemind.deploying.connection import fetch_all_rows
+lazy from hivemind.cli.inputs.label_selector import matches_selector
 
 
 def fetch_labelled_apps(session: Session, selector: str) -> list[str]:
@@ -13,7 +14,6 @@ def fetch_labelled_apps(session: Session, selector: str) -> list[str]:
 
     Raises click.UsageError if the selector is malformed or matches no app.
     """
-    from hivemind.cli.inputs.label_selector import matches_selector
 
     def is_one(row: dict[str, Any]) -> bool:
         return matches_selector(selector, {"app": row["name"], **(row.get("labels") or {})}.get)

@@ -9,6 +9,8 @@ import os
 import sys
 from collections.abc import Sequence
 from urllib.parse import urlsplit
+lazy from ipaddress import ip_address
+lazy from socket import AF_INET, inet_pton
 
 import click
 from msgspec import Struct
@@ -17,6 +19,18 @@ from hivemind.cli.connection import saved_contexts as contexts
 from hivemind.cli.connection.saved_contexts import Context
 from hivemind.client.errors import ServerUnreachable, UntrustedServer
 from hivemind.terminal.notes_and_exit_codes import print_note
+lazy from hivemind.client.pinning import (
+    FINGERPRINT,
+    accepts,
+    fetch_ca,
+    find_newest,
+    fingerprint,
+    offered_ca,
+    on_rotation,
+    pinned_context,
+    secured,
+)
+lazy from hivemind.client.trust import authorities, urls_for
 
 FINGERPRINT_VARIABLE = "HIVEMIND_CA_FINGERPRINT"
 _FINGERPRINT_HINT = "`hivemind admin ca --fingerprint` on a node prints the right one"
@@ -36,8 +50,6 @@ class ConnectionTarget(Struct, frozen=True):
     @property
     def newest_ca(self) -> str | None:
         """The current CA: `ca`, or its successor if a connection has revealed a CA rotation."""
-        from hivemind.client.pinning import find_newest
-
         return self.ca and find_newest(self.ca)
 
 
@@ -125,8 +137,6 @@ def find_pinned_target(servers: Sequence[str]) -> ConnectionTarget | None:
 
 def list_saved_node_urls(ca: str) -> Sequence[str]:
     """Return the HTTPS URLs of the nodes that were saved at login for the cluster with this CA."""
-    from hivemind.client.trust import urls_for
-
     return urls_for(next((each.nodes for each in _load_contexts() if each.ca == ca and each.nodes), ()), ca)
 
 
@@ -166,24 +176,16 @@ def are_all_loopback_http(servers: Sequence[str]) -> bool:
 
 
 def _is_loopback(server: str) -> bool:
-    from socket import AF_INET, inet_pton
-
     host = urlsplit(server).hostname or ""
     try:
         if ":" not in host:
             return inet_pton(AF_INET, host)[0] == 127
-        # Imported lazily, because the import takes longer than a request.
-        from ipaddress import ip_address
-
         return ip_address(host).is_loopback
     except OSError, ValueError:
         return host == "localhost"
 
 
 def _make_pinned_target(servers: Sequence[str], ca: str) -> ConnectionTarget:
-    from hivemind.client.pinning import on_rotation
-    from hivemind.client.trust import urls_for
-
     on_rotation(_on_ca_rotation)
     return ConnectionTarget(urls_for(servers, ca), ca)
 
@@ -207,14 +209,10 @@ def _on_ca_rotation(pinned: str, successor: str) -> None:
 
 
 def _compute_fingerprint(ca: str) -> str:
-    from hivemind.client.pinning import fingerprint
-
     return fingerprint(ca)
 
 
 def _make_target_by_fingerprint(servers: Sequence[str], expected: str, saved: Sequence[Context]) -> ConnectionTarget:
-    from hivemind.client.pinning import FINGERPRINT, fetch_ca
-
     if FINGERPRINT.fullmatch(expected) is None:
         raise click.UsageError(
             f"--ca-fingerprint or {FINGERPRINT_VARIABLE}: expected 52 characters of a-z and 2-7; {_FINGERPRINT_HINT}"
@@ -225,8 +223,6 @@ def _make_target_by_fingerprint(servers: Sequence[str], expected: str, saved: Se
 
 def _fetch_first_offered_ca(servers: Sequence[str]) -> tuple[str, str | None]:
     """Return the first server that responds, and the CA that it presents. Raises ServerUnreachable."""
-    from hivemind.client.pinning import offered_ca
-
     for server in servers[:-1]:
         try:
             return server, offered_ca(server)
@@ -237,17 +233,12 @@ def _fetch_first_offered_ca(servers: Sequence[str]) -> tuple[str, str | None]:
 
 def _find_successor_ca(server: str, pinned: str) -> str | None:
     """Return the successor of the pinned CA, or None if `server` cannot prove a rotation from the pinned CA."""
-    from hivemind.client.pinning import accepts, find_newest, on_rotation, pinned_context, secured
-
     on_rotation(_on_ca_rotation)
     return find_newest(pinned) if accepts(pinned_context(pinned), secured(server)) else None
 
 
 def _is_trusted_by_system(server: str) -> bool:
     """Return whether the server's certificate is valid under the system's trust store or SSL_CERT_FILE."""
-    from hivemind.client.pinning import accepts
-    from hivemind.client.trust import authorities
-
     return accepts(authorities(), server)
 
 

@@ -5,6 +5,7 @@ import os
 from collections.abc import Callable, Sequence
 from contextlib import redirect_stderr, redirect_stdout
 from typing import Any
+lazy import threading
 
 import click
 lazy from click.shell_completion import CompletionItem
@@ -41,10 +42,6 @@ class _ResourceNameType(click.types.StringParamType):
         return split_kubectl_kind(value)[-1] if self._with_kind and isinstance(value, str) else value
 
     def shell_complete(self, ctx: click.Context, param: click.Parameter, incomplete: str) -> list[CompletionItem]:
-        import threading
-
-        from click.shell_completion import CompletionItem
-
         given = {**ctx.find_root().params, **{name: value for name, value in ctx.params.items() if value}}
         options = [f"--{name}={given[name]}" for name in _FORWARDED_OPTIONS if given.get(name)]
         # Exit after a timeout, so that an unreachable server cannot freeze the user's shell.

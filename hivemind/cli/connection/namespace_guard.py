@@ -16,6 +16,7 @@ from hivemind.cli.connection.session import TYPED_ARGS_KEY
 from hivemind.terminal.notes_and_exit_codes import print_note
 lazy from hivemind.client import ApiError
 lazy from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.client.error_text import is_unknown_parameter
 
 _FIRST_VERSION_COMMANDS = {
     ("app", "delete"),
@@ -51,9 +52,6 @@ async def run_with_namespace_guard[T](
             right command.
         click.Abort: the user declined.
     """
-    from hivemind.client import ApiError
-    from hivemind.client.error_text import is_unknown_parameter
-
     if client.namespace is not None or "%2F" in path:
         return await change()
     try:
@@ -137,8 +135,6 @@ async def _run_in_namespace[T](
 
 async def _make_container_not_app_error(client: AsyncRequests, path: str) -> ApiError | None:
     """Return a helpful error if an app path such as ``/apps/web-1`` actually names a container, else None."""
-    from hivemind.client import ApiError
-
     kind, _, name = path.strip("/").partition("/")
     try:
         container = await client.get(f"/containers/{name}") if kind == "apps" else None

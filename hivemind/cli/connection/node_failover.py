@@ -7,11 +7,14 @@ Failover requires a pinned CA. A node receives credentials only after it has pre
 import socket
 from collections.abc import Sequence
 from urllib.parse import urlsplit
+lazy from queue import SimpleQueue
+lazy from threading import Thread
 
 from hivemind.cli.connection.connection_target import ConnectionTarget, list_saved_node_urls
 from hivemind.client.errors import ServerUnreachable
 from hivemind.client.http_connection import Unconnected, connect_to, has_proxy
 from hivemind.terminal.notes_and_exit_codes import print_note
+lazy from hivemind.client.pinning import accepts, pinned_context
 
 _LOGIN_NODE_TIMEOUT_S = 1.0
 """How long to try the login node before trying the others.
@@ -47,11 +50,6 @@ def choose_reachable_node(link: ConnectionTarget) -> tuple[ConnectionTarget, soc
 
 def _find_first_trusted_node(servers: Sequence[str], ca: str) -> str | None:
     """Try all servers in parallel, and return the first to present a certificate signed by `ca`, or None."""
-    from queue import SimpleQueue
-    from threading import Thread
-
-    from hivemind.client.pinning import accepts, pinned_context
-
     context, results = pinned_context(ca), SimpleQueue[str | None]()
 
     def verify(server: str) -> None:

@@ -13,6 +13,8 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+lazy from consensus.atomic_files import open_private_replacement
+
 _API_PORT = 4483
 
 
@@ -135,8 +137,6 @@ def _save_contexts_and_token(contexts: Contexts) -> None:
 
 
 def _write_private_file(path: Path, data: bytes) -> None:
-    from consensus.atomic_files import open_private_replacement
-
     path.parent.mkdir(mode=0o700, exist_ok=True)
     with open_private_replacement(path) as file:
         file.write(data)

@@ -21,8 +21,15 @@ from hivemind.cli.error_handling import LIST_NAMESPACES, READ_NODE_VERSION, tran
 from hivemind.client import Basic, Token
 from hivemind.client.continuity import Continuity
 from hivemind.terminal.notes_and_exit_codes import print_note, warn
-lazy from hivemind.client import Client, Credentials
+lazy from hivemind.cli.connection.name_completion import make_resource_name_completer
+lazy from hivemind.cli.connection.node_failover import choose_reachable_node
+lazy from hivemind.cli.inputs.secret_and_config_input import read_file
+lazy from hivemind.cli.inputs.spec_file import decode_text
+lazy from hivemind.client import Client, Credentials, plain
 lazy from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.deploying.compose_files import resolve_stack_name
+lazy from hivemind.system.interruptible import run_interruptible
+lazy from hivemind.terminal.go_template import parse_template
 
 API_PORT = 4483
 DEFAULT_SERVER = f"http://127.0.0.1:{API_PORT}"
@@ -120,14 +127,9 @@ class Session(Struct, frozen=True):
         link = choose_target(self.servers, credentials.token if isinstance(credentials, Token) else None)
         if not self.fails_over or link.ca is None:
             return link, None
-        from hivemind.cli.connection.node_failover import choose_reachable_node
-
         return choose_reachable_node(link)
 
     def make_client(self, *, anonymous: bool = False) -> Client:
-        # Imported lazily, like trio below, to keep `--help` fast.
-        from hivemind.client import Client
-
         credentials = None if anonymous else self.credentials
         link, continuity = self._get_target_and_continuity()
         return Client(
@@ -170,20 +172,18 @@ class Session(Struct, frozen=True):
         `work` must await nothing but that client's requests. It usually runs without an event loop or httpx, which take
         longer to import than the requests take.
         """
-        from hivemind.client.plain import PlainClient, finished, is_plain
-
         # The first request reuses the connection from the reachability check, so the check adds no latency.
         link, continuity, connection = self._choose_target_once()
-        if not is_plain(link.servers, link.ca):
+        if not plain.is_plain(link.servers, link.ca):
             if connection is not None:
                 connection.close()
             return self.run(work, anonymous=anonymous)
         credentials = None if anonymous else self.credentials
-        with PlainClient(
+        with plain.PlainClient(
             *link.servers, credentials=credentials, namespace=self.namespace, ca=link.ca, continuity=continuity
         ) as client:
             client.adopt(connection)
-            return finished(work(client))
+            return plain.finished(work(client))
 
     def list_namespaces(self) -> list[str]:
         """Return the names of the namespaces that the user may see. Raises ClientError."""
@@ -196,7 +196,6 @@ class Session(Struct, frozen=True):
 
     def run[T](self, work: Callable[[Client], Awaitable[T]], *, anonymous: bool = False) -> T:
         """Run `work` under trio with a full API client, and return its result."""
-        from hivemind.system.interruptible import run_interruptible
 
         async def with_client() -> T:
             async with self.make_client(anonymous=anonymous) as client:
@@ -244,9 +243,6 @@ class OutputFormatType(click.Choice[str]):
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         value = value.removeprefix("=")  # as in `-o=json`
         if (match := _GO_TEMPLATE.fullmatch(value)) is not None:
-            # Imported lazily, because the template engine is slow to import.
-            from hivemind.terminal.go_template import parse_template
-
             template = _read_output_template_file(Path(match["value"])) if match["file"] else match["value"]
             try:
                 parse_template(template)
@@ -264,9 +260,6 @@ class OutputFormatType(click.Choice[str]):
 
 def _read_output_template_file(file: Path) -> str:
     """Return the template in `file`; `-` is standard input. Raises click.UsageError."""
-    from hivemind.cli.inputs.secret_and_config_input import read_file
-    from hivemind.cli.inputs.spec_file import decode_text
-
     return decode_text(read_file(file), file, fault="is not a template").replace("\r\n", "\n")
 
 
@@ -280,9 +273,6 @@ def _complete_context_name(context: click.Context, parameter: click.Parameter, i
 def _complete_namespace_name(
     context: click.Context, parameter: click.Parameter, incomplete: str
 ) -> list[CompletionItem]:
-    # Imported here, because only completion needs it.
-    from hivemind.cli.connection.name_completion import make_resource_name_completer
-
     return make_resource_name_completer("namespace")(context, parameter, incomplete)
 
 
@@ -347,8 +337,6 @@ def pass_session(
                 },
             }
         if "." in (chosen["namespace"] or ""):
-            from hivemind.deploying.compose_files import resolve_stack_name
-
             chosen["namespace"] = resolve_stack_name(str(chosen["namespace"]))
         given = "server" in by_flag or context.get_parameter_source("server") is ParameterSource.ENVIRONMENT
         session = Session(**chosen, namespace_by_flag="namespace" in by_flag, server_is_given=given)  # type: ignore[arg-type]

@@ -12,8 +12,9 @@ from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.secret_options import secret_file_option
 from hivemind.system.secret_files import read_secret_file
 from hivemind.terminal.notes_and_exit_codes import print_note
-lazy from consensus.model.backup import Target
-lazy from runtime.stores.location import Location
+lazy from consensus.model.backup import DirectoryTarget, S3Location, S3Target, Target
+lazy from consensus.model.recovery_point import parse_selector_as_time
+lazy from runtime.stores.location import Location, open_location
 
 S3_SCHEME = "s3://"
 
@@ -53,8 +54,6 @@ class BackupLocationArgument(NamedTuple):
 
     def open(self) -> Location:
         """Open the location for direct access from this machine."""
-        from runtime.stores.location import open_location
-
         return open_location(self.target, self.secret_key)
 
 
@@ -64,8 +63,6 @@ def parse_backup_location(text: str, options: Mapping[str, Any]) -> BackupLocati
     `options` has the values of `location_options`. A directory does not have to exist on this machine. Raises
     click.UsageError.
     """
-    from consensus.model.backup import DirectoryTarget, S3Location, S3Target
-
     given = {key[3:]: value for key, value in options.items() if key.startswith("s3_") and value is not None}
     if not text.startswith(S3_SCHEME):
         if given or not text or "://" in text or text.lower().startswith("s3:"):
@@ -101,8 +98,6 @@ def _parse_recovery_point_option(context: click.Context, parameter: click.Parame
     """
     if text is None:
         return None
-    from consensus.model.recovery_point import parse_selector_as_time
-
     if not (text := text.strip()):
         raise click.BadParameter("expected a recovery point's ID or a time, got nothing")
     try:

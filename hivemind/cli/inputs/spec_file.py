@@ -8,9 +8,12 @@ from typing import Any
 
 import click
 lazy import yaml
+lazy from msgspec import inspect
 
 from api.formats import text_files
 from hivemind.deploying.input_files import read
+lazy from consensus.encoding import bounded_yaml
+lazy from consensus.encoding.expansion_limits import TooLarge
 
 BODY_FILE = click.Path(exists=True, allow_dash=True, path_type=Path)
 """The type of a command's `--file`."""
@@ -43,7 +46,6 @@ def coerce_quoted_scalars(body: dict[str, Any], kind: type) -> dict[str, Any]:
     Templates quote every value, and Docker Compose accepts that. Strings that cannot be converted are left alone, so
     that the API's error names their field.
     """
-    from msgspec import inspect
 
     def unquote(value: Any, wanted: inspect.Type) -> Any:
         wanted = wanted.type if isinstance(wanted, inspect.Metadata) else wanted
@@ -128,11 +130,6 @@ def _make_dict_without_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any
 
 
 def _parse_yaml(text: str, file: Path) -> Any:
-    import yaml
-
-    from consensus.encoding import bounded_yaml
-    from consensus.encoding.expansion_limits import TooLarge
-
     try:
         bounded_yaml.refuse_no_break_spaces(text)
         with bounded_yaml.open_loader(text, yaml.SafeLoader) as loader:
@@ -151,8 +148,6 @@ def _normalize_yaml_node(node: yaml.Node, file: Path, *, as_text: bool, seen: se
 
     Raises click.UsageError for duplicate keys.
     """
-    import yaml
-
     if isinstance(node, yaml.ScalarNode):
         if not as_text and node.tag != "tag:yaml.org,2002:timestamp":
             return node

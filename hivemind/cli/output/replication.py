@@ -6,6 +6,11 @@ Older servers return none of the replication fields.
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
+lazy from hivemind.cli.output.mounts import format_mounts
+lazy from hivemind.client.answers import typed
+lazy from hivemind.deploying.deploy_status import NextStep
+lazy from hivemind.progress.next_steps import format_next_step
+
 _DEFAULTS = {
     "reserved_by": [],
     "copies": 1,
@@ -64,15 +69,8 @@ def format_volume_details(row: Mapping[str, Any]) -> dict[str, Any]:
         key: value for key, value in row.items() if key not in _REPLICATION_FIELDS and _DEFAULTS.get(key, ...) != value
     }
     if mounts := shown.pop("mounts", None):
-        # Imported here, because frequent commands load this module.
-        from hivemind.cli.output.mounts import format_mounts
-
         shown["mounts"] = "\n".join(format_mounts(mounts))
     if steps := shown.pop("next_steps", None):
-        from hivemind.client.answers import typed
-        from hivemind.deploying.deploy_status import NextStep
-        from hivemind.progress.next_steps import format_next_step
-
         numbered = enumerate(typed(steps, list[NextStep]), 1)
         shown["next_steps"] = "\n".join(format_next_step(number, step) for number, step in numbered)
     for key in ("recovery", "progress"):

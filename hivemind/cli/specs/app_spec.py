@@ -5,6 +5,7 @@ from pathlib import Path
 from typing import Any
 
 import click
+lazy import msgspec
 
 from hivemind.cli.inputs.spec_file import coerce_quoted_scalars, read_body
 from hivemind.cli.specs.container_options import make_fields_replaced_by_flags, make_mapping_entries_from_flags
@@ -12,6 +13,8 @@ from hivemind.cli.specs.env_options import apply_env_flags
 from hivemind.cli.specs.mount_syntax import apply_mount_flags
 from hivemind.cli.specs.route_syntax import apply_domain_flags
 from hivemind.cli.specs.short_syntax import expand_short_forms, parse_key_value, parse_ports, restart
+lazy from consensus.model.app_spec import AppSpec
+lazy from consensus.model.image_update import expand_image_updates_shorthand
 
 _PASSTHROUGH_FIELDS = (
     "name", "image", "resolve_image", "mode", "replicas", "service", "node_affinity", "service_affinity",
@@ -95,10 +98,6 @@ def read_named_app_spec(file: Path, name: str) -> dict[str, Any]:
 
 def drop_defaults(spec: Mapping[str, Any]) -> dict[str, Any]:
     """Return `spec` without the fields that equal their defaults. An invalid spec is returned unchanged."""
-    import msgspec
-
-    from consensus.model.app_spec import AppSpec
-
     try:
         return dict(msgspec.to_builtins(msgspec.convert(spec, AppSpec)))
     except msgspec.ValidationError:
@@ -107,8 +106,6 @@ def drop_defaults(spec: Mapping[str, Any]) -> dict[str, Any]:
 
 def _read_and_normalize_app_spec(file: Path) -> dict[str, Any]:
     """Read the app spec in `file` and convert it to the API's format. Raises click.UsageError."""
-    from consensus.model.app_spec import AppSpec
-
     return coerce_quoted_scalars(expand_short_forms(_extract_spec_from_app_info(_read_raw_app_spec(file))), AppSpec)
 
 
@@ -132,8 +129,6 @@ def _extract_spec_from_app_info(body: dict[str, Any]) -> dict[str, Any]:
     """Extract the spec if `body` is the output of ``app info``. Otherwise return `body` unchanged."""
     if "running_replicas" not in body:
         return body
-    from consensus.model.app_spec import AppSpec
-
     spec = {name: body[name] for name in AppSpec.__struct_fields__ if name in body}
     if spec.get("service") == spec.get("name"):
         # The service has its default name, which a spec omits.
@@ -183,8 +178,6 @@ def make_health_probe(command: str | None, http: str | None, tcp: int | None) ->
 
 
 def _apply_image_updates_flag(body: dict[str, Any], text: str) -> None:
-    from consensus.model.image_update import expand_image_updates_shorthand
-
     fields = expand_image_updates_shorthand(text)
     body["image_updates"] = get_mapping_field(body, "image_updates") | fields if isinstance(fields, dict) else None
 

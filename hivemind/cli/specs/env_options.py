@@ -7,6 +7,10 @@ from pathlib import Path
 import click
 
 from hivemind.cli.specs.short_syntax import parse_key_value
+lazy from api.compose_syntax.env_file import parse_env_variables
+lazy from api.compose_syntax.errors import ComposeError
+lazy from hivemind.cli.inputs.secret_and_config_input import read_file
+lazy from hivemind.cli.inputs.spec_file import decode_text
 
 ENV_OPTIONS = (
     click.option(
@@ -50,11 +54,6 @@ def apply_env_flags(
 
 def _read_env_file(file: Path) -> dict[str, str]:
     """Read an env file. As with ``docker run``, quotes and dollar signs in a value are literal."""
-    from api.compose_syntax.env_file import parse_env_variables
-    from api.compose_syntax.errors import ComposeError
-    from hivemind.cli.inputs.secret_and_config_input import read_file
-    from hivemind.cli.inputs.spec_file import decode_text
-
     try:
         return parse_env_variables(decode_text(read_file(file), file, fault="cannot be read"), os.environ, raw=True)
     except ComposeError as error:

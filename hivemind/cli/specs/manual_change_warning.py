@@ -4,12 +4,11 @@ from collections.abc import Mapping
 from typing import Any
 
 from hivemind.terminal.notes_and_exit_codes import print_note
+lazy from consensus.model.app_spec import STACK_LABEL
 
 
 def find_owning_stack(spec: Mapping[str, Any]) -> str | None:
     """Return the name of the stack that an app or job belongs to, or None."""
-    from consensus.model.app_spec import STACK_LABEL
-
     # The spec may come from a file that the server has yet to validate.
     stack: str | None = labels.get(STACK_LABEL) if isinstance(labels := spec.get("labels"), dict) else None
     return stack if stack == spec.get("namespace") else None

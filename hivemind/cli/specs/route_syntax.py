@@ -5,6 +5,8 @@ from typing import Any
 
 import click
 
+lazy from consensus.model.http_route import parse_route_shorthand
+
 DOMAIN_OPTION = click.option(
     "--domain",
     "domains",
@@ -16,8 +18,6 @@ DOMAIN_OPTION = click.option(
 
 def parse_route(where: str, text: str) -> dict[str, Any]:
     """Parse a route in the short syntax. Raises click.UsageError, prefixed with `where`."""
-    from consensus.model.http_route import parse_route_shorthand
-
     try:
         return parse_route_shorthand(text)
     except ValueError as error:

@@ -11,6 +11,7 @@ import click
 from hivemind.cli.specs.container_options import expand_container_short_forms
 from hivemind.cli.specs.mount_syntax import expand_short_mount_syntax
 from hivemind.cli.specs.route_syntax import expand_short_route_syntax
+lazy from consensus.model.image_update import expand_image_updates_shorthand
 
 _MAX_PORT = 65535
 _RANGES = re.compile(
@@ -37,8 +38,6 @@ def expand_short_forms(body: dict[str, Any]) -> dict[str, Any]:
         if isinstance(items := body.get(field), list):
             body[field] = dict(_parse_assignments(field, items))
     if "image_updates" in body:
-        from consensus.model.image_update import expand_image_updates_shorthand
-
         body["image_updates"] = expand_image_updates_shorthand(body["image_updates"])
     policy = body.get("restart")
     if isinstance(policy, str) or policy is False:

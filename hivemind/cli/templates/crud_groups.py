@@ -6,6 +6,12 @@ from typing import NamedTuple
 
 import click
 
+lazy from hivemind.cli.connection.session import Session, pass_session
+lazy from hivemind.cli.inputs.spec_file import BODY_FILE, read_body
+lazy from hivemind.cli.templates.request_commands import add_list_command, add_request
+lazy from hivemind.client.address import path_part
+lazy from hivemind.terminal.printing import print_in_output_format
+
 
 class CrudResourceType(NamedTuple):
     """The description of a CRUD resource type, from which its commands are generated. See generated_nouns.py.
@@ -30,13 +36,6 @@ class CrudResourceType(NamedTuple):
 
 def make_crud_group(noun: CrudResourceType) -> click.Group:
     """Build the command group for a resource type, with `ls`, `info`, `create`, `update` and `delete`."""
-    # Imported lazily, because every command imports the list of CRUD resource types, and with it this module.
-    from hivemind.cli.connection.session import Session, pass_session
-    from hivemind.cli.inputs.spec_file import BODY_FILE, read_body
-    from hivemind.cli.templates.request_commands import add_list_command, add_request
-    from hivemind.client.address import path_part
-    from hivemind.terminal.printing import print_in_output_format
-
     group = click.Group(noun.command, help=noun.about)
     item_path = noun.path + "/{name}"
     file = click.option("--file", "-f", required=True, type=BODY_FILE, help="YAML or JSON file with the request body.")

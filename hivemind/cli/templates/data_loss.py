@@ -10,7 +10,9 @@ from hivemind.client.address import path_part
 from hivemind.client.error_text import quotes_path
 from hivemind.terminal.notes_and_exit_codes import print_note
 lazy from hivemind.cli.connection.session import Session
+lazy from hivemind.client import ApiError
 lazy from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.deploying.connection import fetch_all_rows
 
 _TYPES_WHOSE_FILES_STAY = ("hostpath", "nfs", "network")
 
@@ -60,9 +62,6 @@ def _describe_volumes(names: Sequence[str]) -> str:
 
 
 def _map_volume_types(session: Session, namespaces: Sequence[str]) -> dict[str, str]:
-    from hivemind.client import ApiError
-    from hivemind.deploying.connection import fetch_all_rows
-
     types = dict[str, str]()
     for namespace in namespaces:
         try:
@@ -88,8 +87,6 @@ async def confirm_data_loss(
     if the operation is going to fail, because the operation's own error is more informative. Raises click.Abort if the
     user declines.
     """
-    from hivemind.client import ApiError
-
     path = f"/volumes/{path_part(name)}/replacement"
     try:
         preview: dict[str, Any] = await client.get(path, **{key: text for key, text in order.items() if text})

@@ -11,6 +11,7 @@ from typing import Any
 import click
 from msgspec import Struct
 from msgspec.structs import replace
+lazy import trio
 
 from consensus.model.namespace import DEFAULT
 from hivemind.cli.connection.session import OUTPUTS, TEMPLATE_FORMAT_PREFIXES, OutputFormatType, Session, pass_session
@@ -19,6 +20,8 @@ from hivemind.terminal.control_escaping import get_unfiltered_stream
 from hivemind.terminal.notes_and_exit_codes import print_note
 from hivemind.terminal.printing import format_cell, get_dotted_field, print_in_output_format
 from hivemind.terminal.table import escape_control_characters
+lazy from hivemind.cli.inputs.label_selector import matches_selector
+lazy from hivemind.system.interruptible import run_interruptible
 
 Row = dict[str, Any]
 
@@ -223,7 +226,6 @@ class ListView(Struct, frozen=True):
 
         The row's own fields count as labels too, so ``app=web`` matches the containers of the app web.
         """
-        from hivemind.cli.inputs.label_selector import matches_selector
 
         def label(key: str) -> str | None:
             if "labels" not in row and key not in row:
@@ -406,10 +408,6 @@ def _add_label_column(columns: Mapping[str, str]) -> Mapping[str, str]:
 
 
 def _watch_and_reprint_rows(read: Callable[[], Sequence[Row]], write: Callable[[Sequence[Row]], None]) -> None:
-    import trio
-
-    from hivemind.system.interruptible import run_interruptible
-
     before: Sequence[Row] | None = None
     try:
         while True:

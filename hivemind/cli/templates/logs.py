@@ -10,15 +10,20 @@ import sys
 import time
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
+lazy from datetime import datetime
 
 import click
 from msgspec.structs import replace
+lazy import trio
 
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.client.address import path_part
 from hivemind.terminal.control_escaping import EscapingByteWriter
 from hivemind.terminal.notes_and_exit_codes import print_note
+lazy from api.http.timestamp_parsing import parse_time
+lazy from consensus.model.sizes_and_durations import duration_s
+lazy from hivemind.cli.output.log_lines import LinePrefixer, LogMerger
 lazy from hivemind.client import Client
 lazy from hivemind.client._async.requests import AsyncRequests
 lazy from hivemind.client.models import Scalar
@@ -35,8 +40,6 @@ def parse_time_option(context: click.Context, parameter: click.Parameter, value:
     if value[-1:] not in "smhd":
         note_if_time_zone_assumed(value)
         return value
-    from consensus.model.sizes_and_durations import duration_s
-
     try:
         return f"{time.time() - duration_s(value):.3f}"
     except ValueError as error:
@@ -45,8 +48,6 @@ def parse_time_option(context: click.Context, parameter: click.Parameter, value:
 
 def note_if_time_zone_assumed(text: str) -> None:
     """Print a note if `text` is a time without a zone: it is read as UTC, while Docker users expect local time."""
-    from datetime import datetime
-
     if text.replace(".", "", 1).isdigit():
         return  # Unix seconds, although 20260301 is also a date.
     try:
@@ -106,8 +107,6 @@ def add_log_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 def _compute_follow_duration_s(until: Scalar) -> float:
     """Return how many seconds to follow a log that ends at `until`: at least enough to print existing lines."""
-    from api.http.timestamp_parsing import parse_time
-
     return math.inf if until is None else max(_MIN_FOLLOW_S, parse_time(str(until)) - time.time())
 
 
@@ -150,8 +149,6 @@ def print_merged_logs(
     With `follow`, lines are streamed in order of arrival until the logs end. Otherwise, several logs are merged by
     timestamp.
     """
-    from hivemind.cli.output.log_lines import LinePrefixer, LogMerger
-
     several = len(sources) > 1
     by_time = several and not follow
     switches = {"timestamps": timestamps or by_time, "ignore_case": ignore_case, "previous": previous}
@@ -175,8 +172,6 @@ def print_merged_logs(
             lines.flush()
 
     async def copy_until_then(client: Client) -> None:
-        import trio
-
         with trio.move_on_after(_compute_follow_duration_s(query.get("until"))):
             async with trio.open_nursery() as nursery:
                 for source in sources:

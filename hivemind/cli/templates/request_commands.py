@@ -12,7 +12,8 @@ from hivemind.cli.templates.list_view import Row, as_list_command
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.terminal.printing import print_in_output_format
-lazy from hivemind.client import Response
+lazy from hivemind.cli.connection.namespace_guard import run_with_namespace_guard
+lazy from hivemind.client import ApiError, Response
 lazy from hivemind.client._async.requests import AsyncRequests
 
 MULTIPLE_NAMES: dict[str, Any] = {"nargs": -1, "required": True}
@@ -87,8 +88,6 @@ def add_request(
             values = {variables[0]: value}
             if method != "DELETE" or path not in _NAMESPACED_PATHS:
                 return shown((await request(client, values)).data)
-            from hivemind.cli.connection.namespace_guard import run_with_namespace_guard
-
             answer = await run_with_namespace_guard(
                 client, path.format(name=path_part(value)), lambda: request(client, values)
             )
@@ -128,8 +127,6 @@ def run_for_each_name(
     With several names, JSON and YAML output is a list. If the API rejects one name, the others are still processed, and
     the exit code is that of the first error.
     """
-    from hivemind.client import ApiError
-
     errors: list[ApiError] = []
 
     async def all_of(client: AsyncRequests) -> list[Any]:

@@ -16,6 +16,16 @@ from hivemind.progress.next_steps import print_next_steps
 from hivemind.progress.root_cause import print_next_step
 from hivemind.terminal.notes_and_exit_codes import ExitCode
 lazy from hivemind.client import Client
+lazy from hivemind.progress.build_steps import CHANGES_HEADER, can_show_steps, print_last_lines, watch_run_build
+lazy from hivemind.progress.polling import poll_until
+lazy from hivemind.progress.stack_progress import (
+    DeployUnsuccessful,
+    follow_deploy,
+    print_result_and_require_success,
+    print_stack_urls,
+)
+lazy from hivemind.terminal.status_lines import can_stderr_redraw_lines
+lazy from hivemind.terminal.step_list import show_step_list
 
 
 def follow_stack_run(session: Session, stack: str, run_id: str) -> None:
@@ -23,10 +33,6 @@ def follow_stack_run(session: Session, stack: str, run_id: str) -> None:
 
     A terminal gets a list of steps, and a pipe gets the run's log.
     """
-    # Imported lazily: it is slow to import, and most stack commands do not wait.
-    from hivemind.progress.build_steps import can_show_steps, print_last_lines, watch_run_build
-    from hivemind.terminal.step_list import show_step_list
-
     path, to_stderr = f"/cicd/pipelines/{path_part(stack)}/runs/{path_part(run_id)}", session.output != "table"
     entry_path, notes = f"/stacks/{path_part(stack)}/history/{path_part(run_id)}", dict[str, str]()
     if can_show_steps(session.output) and _has_steps(session, entry_path):
@@ -66,9 +72,6 @@ def _has_steps(session: Session, entry_path: str) -> bool:
 
 def _print_run_log(session: Session, stack: str, run_id: str, path: str) -> int | None:
     """Print a run's log. If standard error is a terminal, stop at the submission, and return the deploy's number."""
-    from hivemind.progress.build_steps import CHANGES_HEADER
-    from hivemind.terminal.status_lines import can_stderr_redraw_lines
-
     numbers: list[int] = []
 
     async def has_submitted(client: Client, line: str) -> bool:
@@ -86,14 +89,6 @@ def _follow_deploy_and_await_run(
     session: Session, stack: str, number: int, run_path: str, notes: Mapping[str, str]
 ) -> None:
     """Show the progress of the run's deploy, and wait for the run, which may still have to run a chart's hooks."""
-    from hivemind.progress.polling import poll_until
-    from hivemind.progress.stack_progress import (
-        DeployUnsuccessful,
-        follow_deploy,
-        print_result_and_require_success,
-        print_stack_urls,
-    )
-
     run: dict[str, Any] = {}
 
     async def wait_for_run(client: Client) -> None:

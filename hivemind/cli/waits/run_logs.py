@@ -7,6 +7,7 @@ import click
 
 from hivemind.cli.connection.session import Session
 lazy from hivemind.client import Client
+lazy from hivemind.progress.polling import poll_until
 
 
 def report_run_result(run: Mapping[str, Any], *, to_stderr: bool) -> None:
@@ -29,7 +30,6 @@ def print_run_or_history_log(
 
     `stops_at` is called before each line is printed, and ends the output by returning True.
     """
-    from hivemind.progress.polling import poll_until
 
     async def work(client: Client) -> str:
         offset, attempt, waits_for, reason = 0, 0, "", ""

@@ -3,6 +3,8 @@
 from collections.abc import Awaitable, Callable
 from typing import Any
 
+lazy import trio
+
 from hivemind.client.errors import ApiError, ClientError
 from hivemind.terminal.control_escaping import escape_control_sequences
 from hivemind.terminal.notes_and_exit_codes import print_note
@@ -53,7 +55,6 @@ async def await_request_showing_blockers[T](
 
     This is the async form of `run_request_showing_blockers`.
     """
-    import trio
 
     async def report() -> None:
         printed, bare = set[str](), name.rpartition("/")[2]

@@ -15,7 +15,7 @@ from hivemind.client.continuity import Continuity
 from hivemind.client.credentials import Credentials
 from hivemind.client.errors import ApiError, ServerUnreachable
 from hivemind.client.trust import urls_for
-lazy from hivemind.client._async.output import AsyncPieces
+lazy from hivemind.client._async.output import AsyncLog, AsyncPieces
 lazy from hivemind.client.models import Scalar
 lazy from hivemind.client.multiplexed import Piece
 
@@ -120,9 +120,6 @@ class AsyncRequests(AsyncFailover):
 
         This method and the iterator raise the same errors as `request`.
         """
-        # Imported lazily, because most commands read no log.
-        from hivemind.client._async.output import AsyncLog
-
         async with aclosing(AsyncLog(self, lambda headers: self._pieces(path, params, headers))) as log:
             await log.open()
             yield log

@@ -5,6 +5,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
 from types import TracebackType
 from typing import Self
+lazy from random import Random
 
 from hivemind.client.answers import RETRYABLE, Answer
 from hivemind.client.continuity import OUTAGE_S, Continuity, is_outage, is_rate_limit, read_index
@@ -60,9 +61,6 @@ class AsyncFailover(ABC):
         return answer.status_code == 200 and not is_stale(answer.headers)
 
     def _attempts(self) -> Attempts:
-        # Imported lazily, because most requests need no retry.
-        from random import Random
-
         return Attempts(len(self._servers.urls), self._retry_for_s, Random())
 
     @abstractmethod

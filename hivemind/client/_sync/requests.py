@@ -16,7 +16,7 @@ from hivemind.client.continuity import Continuity
 from hivemind.client.credentials import Credentials
 from hivemind.client.errors import ApiError, ServerUnreachable
 from hivemind.client.trust import urls_for
-lazy from hivemind.client._sync.output import SyncPieces
+lazy from hivemind.client._sync.output import SyncLog, SyncPieces
 lazy from hivemind.client.models import Scalar
 lazy from hivemind.client.multiplexed import Piece
 
@@ -121,9 +121,6 @@ class SyncRequests(SyncFailover):
 
         This method and the iterator raise the same errors as `request`.
         """
-        # Imported lazily, because most commands read no log.
-        from hivemind.client._sync.output import SyncLog
-
         with closing(SyncLog(self, lambda headers: self._pieces(path, params, headers))) as log:
             log.open()
             yield log

@@ -42,6 +42,7 @@ from runtime.network.port_restrictions import PortRestrictions
 from runtime.node.conditions import NodeConditions
 from runtime.proxy.ports import expand_bind_address
 from runtime.supervision.supervisor import Component
+lazy from runtime.network.overlay.open_routing import FileDecisionStore, OpenRouting
 
 
 class NetworkComponents:
@@ -169,8 +170,6 @@ def _make_overlay(
     """Build the overlay network, or return None if this node does not use it."""
     if core.facts.overlay is OverlayMode.OFF or not isinstance(core.engine, DockerEngine):
         return None
-    from runtime.network.overlay.open_routing import FileDecisionStore, OpenRouting
-
     return OverlayController(
         node_id=core.node_id,
         fsm=core.fsm,

@@ -52,6 +52,7 @@ from runtime.pipelines.deploy_process_protocol import FAILURES, RETRY_EXIT_CODE,
 from runtime.pipelines.deps import StepFailed
 from runtime.pipelines.progress import AttemptProgress
 from runtime.pipelines.stack_deploy_process import run_deploy_process
+lazy from api.stacks.source.method_choice import MethodChanged, choose_deploy_method
 
 log = structlog.get_logger()
 
@@ -150,9 +151,6 @@ class GitStackDeployer:
 
         Raises `StepFailed` if the method cannot be chosen.
         """
-        # Imported lazily, so that idle daemons do not spend memory on the detector.
-        from api.stacks.source.method_choice import MethodChanged, choose_deploy_method
-
         state = self._fsm.state
         stack = pipeline.namespace if pipeline.preview_of is None else pipeline.preview_of.stack
         stored = DeployMethodHistory(state, stack, settings, self._open_secret)

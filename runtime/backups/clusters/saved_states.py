@@ -17,6 +17,7 @@ from datetime import UTC, datetime
 import msgspec
 import trio
 from msgspec import Struct
+lazy import zstandard
 
 from consensus.model.cluster import Cluster
 from consensus.replica import snapshot
@@ -79,15 +80,11 @@ class UnknownFormat(StoreError):
 
 def compress(pieces: Iterable[bytes]) -> bytes:
     """Compress the chunks into one zstd frame. Blocks."""
-    import zstandard
-
     compressor = zstandard.ZstdCompressor().compressobj()
     return b"".join([*map(compressor.compress, pieces), compressor.flush()])
 
 
 def _decode(data: bytes) -> tuple[SavedState, snapshot.StateSnapshot]:
-    import zstandard
-
     saved, plain = msgspec.msgpack.decode(data, type=SavedState), bytearray()
     try:
         for piece in zstandard.ZstdDecompressor().read_to_iter(saved.compressed):

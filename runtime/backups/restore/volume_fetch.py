@@ -54,6 +54,7 @@ from runtime.volumes.pool import btrfs
 from runtime.volumes.results import DumpFailed, VolumeNotHere, VolumeStorageFull
 from runtime.volumes.sync.last_sync_record import write_sync_record
 from runtime.volumes.thread_streams import BlockingChunkReader, iterate_in_thread
+lazy from runtime.backups.restore.recovery_point_replay import plan_replay, run_replay
 
 
 @dataclass(eq=False)
@@ -144,8 +145,6 @@ class VolumeFetcher:
         return ""
 
     async def _download(self, row: Restore, volume: VolumeRestore, copy: VolumeState, tally: FetchProgress) -> None:
-        from runtime.backups.restore.recovery_point_replay import plan_replay, run_replay
-
         repository, point, entry = await self._find_backup_entry(row, volume)
         if entry.dump:
             self._reserve_disk_space(copy, (await _inspect_dump(repository, point, entry))[0], tally)

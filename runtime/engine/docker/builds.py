@@ -20,6 +20,7 @@ from runtime.engine.docker_api import DockerError
 from runtime.engine.docker_api.errors import DockerConnectionError
 from runtime.engine.errors import EngineUnavailable, ImageNotFound
 from runtime.engine.image_build import BuildOptions
+lazy from runtime.engine.docker.session_tunnel import SessionRefused, open_session_stream
 
 _SINCE_BUILDKIT = (1, 39)
 _SINCE_RESERVED_SPACE = (1, 48)
@@ -127,9 +128,6 @@ class DockerBuilds(ImagePusher):
     @asynccontextmanager
     async def _serve_buildkit_session(self, session: BuildSession, show: LogCallback) -> AsyncIterator[str | None]:
         """Serve `session` while the context is open. Yields its id, or None if the engine accepts no session."""
-        # An idle daemon does not load the HTTP/2 client.
-        from runtime.engine.docker.session_tunnel import SessionRefused, open_session_stream
-
         session_id, stream = secrets.token_hex(12), None
         key = session_id if session.inputs is None else session.inputs.cache_key
         async with AsyncExitStack() as cleanup:

@@ -7,6 +7,7 @@ from typing import Any
 from urllib.parse import urlencode, urlsplit
 
 import msgspec
+lazy import httpcore2
 
 from runtime.engine.docker_api.connection_pool import ConnectionPool, Content, EngineResponse
 from runtime.engine.docker_api.errors import DockerAnswerError, DockerConnectionError, DockerError
@@ -185,8 +186,6 @@ class EngineConnection:
 
 def _make_ssl_context() -> ssl.SSLContext:
     """Return a TLS context that trusts the system's CAs, even if Python's OpenSSL was built for other paths."""
-    import httpcore2  # Few engines have TLS, and the others need not load this package.
-
     return httpcore2.default_ssl_context()
 
 

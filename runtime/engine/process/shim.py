@@ -27,6 +27,7 @@ import time
 from collections.abc import Iterable, Mapping, Sequence
 from types import FrameType
 from typing import Any
+lazy import re
 
 PR_SET_PDEATHSIG = 1
 PR_SET_CHILD_SUBREAPER = 36
@@ -425,8 +426,6 @@ def inject_secrets(run: dict[str, Any], secrets: dict[str, str]) -> None:
     def expand(text: str) -> str:
         if "$(HIVEMIND_SECRET_" not in text:
             return text
-        import re
-
         return re.sub(r"\$\((HIVEMIND_SECRET_\w+)\)", lambda found: secrets.get(found[1], found[0]), text)
 
     run["argv"] = [expand(word) for word in run["argv"]]

@@ -12,6 +12,8 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from typing import Any, assert_never
 
+lazy from pyroute2 import IPRoute, NetlinkError
+
 from runtime.network.overlay.errors import OverlayError
 from runtime.network.overlay.kernel_changes import (
     AddAddress,
@@ -46,8 +48,6 @@ _GONE = (errno.ENOENT, errno.ENODEV, errno.ESRCH, errno.EADDRNOTAVAIL)
 @contextmanager
 def _netlink(action: str) -> Iterator[Any]:
     """Yield a netlink connection to the kernel. `action` describes the attempted operation in error messages."""
-    from pyroute2 import IPRoute, NetlinkError
-
     try:
         with IPRoute() as kernel:
             yield kernel
@@ -70,8 +70,6 @@ def _describe_change(change: NetlinkChange) -> str:
 
 
 def _apply_idempotently(kernel: Any, change: NetlinkChange) -> None:
-    from pyroute2 import NetlinkError
-
     try:
         _apply(kernel, change)
     except NetlinkError as error:
@@ -159,8 +157,6 @@ def _make_route_arguments(kernel: Any, route: Route) -> dict[str, Any]:
 
 def add_wireguard(name: str) -> bool:
     """Add a WireGuard interface. Returns False if the kernel does not support WireGuard."""
-    from pyroute2 import NetlinkError
-
     with _netlink(f"add the WireGuard interface {name}") as kernel:
         try:
             kernel.link("add", ifname=name, kind="wireguard")

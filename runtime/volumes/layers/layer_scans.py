@@ -16,6 +16,7 @@ from runtime.container_access import ContainerGone, EngineTrouble, LayerData, Wr
 from runtime.engine.base import ContainerState, Engine
 from runtime.engine.errors import EngineError
 from runtime.supervision.error_boundary import catch_and_report
+lazy from runtime.volumes.layers.data_detection import find_application_data
 
 log = structlog.get_logger()
 
@@ -92,8 +93,6 @@ class LayerScanner:
             scan.done.set()
 
     async def _detect_layer_data(self, scan: _Scan) -> None:
-        from runtime.volumes.layers.data_detection import find_application_data
-
         async with self._limit:
             try:
                 changes = await self._engine.list_changes(scan.engine_id)

@@ -35,7 +35,8 @@ from runtime.volumes.layers.layer_scans import SCAN_TIMEOUT_S
 from runtime.volumes.mounting.provider import VolumeProvider
 from runtime.volumes.mounting.usage_tracker import ALIVE
 from runtime.volumes.results import VolumeError
-lazy from runtime.volumes.layers.site_selection import FileSelection
+lazy from runtime.volumes.layers import site_archive
+lazy from runtime.volumes.layers.site_selection import FileSelection, select_site_files
 
 log = structlog.get_logger()
 
@@ -129,9 +130,6 @@ class SiteFileSaver:
         end_problem("site_files_not_saved", subject=subject)
 
     async def _save(self, container: ContainerState, site: _Site, copied: Sequence[str]) -> None:
-        from runtime.volumes.layers import site_archive
-        from runtime.volumes.layers.site_selection import select_site_files
-
         app, engine_id = container.labels[labels.APP], container.engine_id
         skipped = [*site.mounted, *copied, *await self._list_given_up_paths(site, app)]
         if "/" in skipped:
@@ -194,8 +192,6 @@ class SiteFileSaver:
 
     async def _create_copy(self, engine_id: str, selection: FileSelection, own: Mapping[str, str]) -> str:
         """Copy the selected files into a new engine volume with the labels `own`, and return its name."""
-        from runtime.volumes.layers import site_archive
-
         engine_name = self._volumes.new_name(own[labels.VOLUME])
         self._cleaner.mark_copy_filling(engine_name)
         try:

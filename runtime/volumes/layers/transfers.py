@@ -21,6 +21,7 @@ from runtime.engine.errors import ContainerNotFound, EngineError, EngineUnavaila
 from runtime.volumes.copy_reconciler import VolumeCopyReconciler
 from runtime.volumes.mounting.provider import VolumeProvider
 from runtime.volumes.results import VolumeBusy, VolumeError
+lazy from runtime.volumes.layers import container_copy
 
 log = structlog.get_logger()
 
@@ -150,12 +151,10 @@ class ContainerToVolumeCopier:
         )
 
     async def _fill_from_container(self, row: DataTransfer, path: str, engine_id: str, target: VolumeState) -> None:
-        from runtime.volumes.layers.container_copy import unpack_archive_into_volume
-
         try:
             # The trailing slash makes the engine follow a symbolic link, and reject a file.
             async with self._engine.read_files(engine_id, f"{path}/") as pieces:
-                await unpack_archive_into_volume(
+                await container_copy.unpack_archive_into_volume(
                     self._engine, target, _CancellableChunks(pieces, self._fsm, row), path, row.skipped, self._own
                 )
         except NoSuchFile:

@@ -32,6 +32,7 @@ from runtime.volumes.pool import btrfs
 from runtime.volumes.results import VolumeError
 from runtime.volumes.sync.folder_plan import Entry
 from runtime.volumes.thread_streams import BlockingChunkReader
+lazy from runtime.volumes.sharing.folder_merge import FolderMerge
 
 _MAX_LISTED_FILES = 20
 _TIMEOUT_S = 7 * 86400.0
@@ -182,8 +183,6 @@ def _merge_unpacked(
     uploaded: dict[str, Entry],
     written: Collection[str],
 ) -> None:
-    from runtime.volumes.sharing.folder_merge import FolderMerge
-
     folder = request.folder
     if not os.path.lexists(place.parent / place.name):
         (place.parent / place.name).mkdir()

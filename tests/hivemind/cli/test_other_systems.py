@@ -112,13 +112,24 @@ def walk_reachable_code(nodes: Iterable[ast.AST], system: str, skipped: Iterable
             continue
         fields = {name: value for name, value in ast.iter_fields(node) if name not in ("annotation", "returns")}
         if isinstance(node, ast.If):
-            value = False if getattr(node.test, "id", "") == "TYPE_CHECKING" else evaluate(node.test, system)
+            value = evaluate(node.test, system)
             fields = {name: fields[name] for name in {None: fields, True: ["body"], False: ["orelse"]}[value]}
         for field in fields.values():
             inner = field if isinstance(field, list) else [field]
             yield from walk_reachable_code((each for each in inner if isinstance(each, ast.AST)), system, skipped)
         if isinstance(node, ast.stmt) and exits_early_on([node], system):
             return
+
+
+def list_reachable_code(source: str, system: str, skipped: Iterable[str] = ()) -> list[ast.AST]:
+    """Return a module's code that may run on `system`. A lazy import runs only if that code uses its name."""
+    nodes = list(walk_reachable_code(ast.parse(source).body, system, skipped))
+    used = {node.id for node in nodes if isinstance(node, ast.Name)}
+    used |= {node.value for node in nodes if isinstance(node, ast.Constant)}  # by `__all__`
+    for node in nodes:
+        if isinstance(node, ast.Import | ast.ImportFrom) and node.is_lazy:
+            node.names = [alias for alias in node.names if (alias.asname or alias.name).partition(".")[0] in used]
+    return [node for node in nodes if not isinstance(node, ast.Import | ast.ImportFrom) or node.names]
 
 
 def list_imports(node: ast.AST, package: str) -> list[str]:
@@ -153,9 +164,7 @@ def read_code(system: str) -> dict[str, list[ast.AST]]:
     code: dict[str, list[ast.AST]] = {}
     for module in waiting:
         if module not in code and (file := find_file(module)) is not None:
-            code[module] = list(
-                walk_reachable_code(ast.parse(file.read_text()).body, system, NOT_CALLED.get(module, ()))
-            )
+            code[module] = list_reachable_code(file.read_text(), system, NOT_CALLED.get(module, ()))
             package = module if file.stem == "__init__" else module.rpartition(".")[0]
             waiting += [package, *(name for node in code[module] for name in list_imports(node, package))]
     return code
@@ -203,14 +212,14 @@ def test_each_exempted_function_exists() -> None:
         ("def f():\n if sys.platform == 'win32': return\n os.uname()", [], []),
         ("def f():\n if x: return\n os.uname()", [], ["os.uname"]),
         ("def f():\n require_linux()\n import pyroute2", [], []),
+        ("lazy import fcntl\ndef f():\n require_linux()\n fcntl.flock()", [], []),
+        ("lazy from signal import SIGWINCH\ndef f(): return SIGWINCH", [], ["signal.SIGWINCH"]),
     ],
 )
 def test_the_check_detects_unavailable_apis(code: str, on_macos: list[str], on_windows: list[str]) -> None:
     for system, expected in zip(SYSTEMS, (on_macos, on_windows), strict=True):
         assert [
-            name
-            for node in walk_reachable_code(ast.parse(code).body, system)
-            for name in find_unavailable_apis(node, system)
+            name for node in list_reachable_code(code, system) for name in find_unavailable_apis(node, system)
         ] == expected
 
 

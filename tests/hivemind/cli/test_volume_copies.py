@@ -27,9 +27,10 @@ from consensus.commands.volume_group import GroupPlan
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.volume_copies import DumpLoad
 from consensus.queries.alert_reconciliation import raise_alert
+from hivemind.cli.commands.volumes import backup_schedule
 from hivemind.cli.main import cli
 from hivemind.cli.output.replication import describe_failover_data_loss, list_replication_notes
-from hivemind.progress import polling, replication_progress
+from hivemind.progress import replication_progress
 from hivemind.terminal.notes_and_exit_codes import ExitCode
 from tests.api.copied_volumes import CopyWorld
 from tests.consensus.apply import test_volume_backup
@@ -253,6 +254,6 @@ async def test_a_manual_backup_follows_the_automatic_first_one(world: Any, hivem
         await world.do(EndBackup("nightly", 1, stored="x"))
         assert await look()
 
-    monkeypatch.setattr(polling, "poll_until", end_first)
+    monkeypatch.setattr(backup_schedule, "poll_until", end_first)
     assert (await hivemind("volume", "backup-schedule", "run", "nightly")).exit_code == 0
     assert world.fsm.state.backup_schedules["nightly"].running.number == 2

@@ -14,6 +14,13 @@ from api.formats.compose.traefik.static_config import StaticConfig, read_static_
 from api.http.body_values import get_cached_type_info
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.http_route import HttpRoute, parse_route_shorthand
+lazy from api.formats.compose.traefik import routers as traefik
+lazy from api.formats.compose.traefik.exposure_check import (
+    RouterRequestMatch,
+    TranslatedRoute,
+    restrict_overlapping_routes,
+)
+lazy from api.formats.compose.traefik.labels import read_label_definitions
 
 EXTENSION = "x-hivemind"
 SCHEDULE_FIELDS = (
@@ -80,14 +87,6 @@ def add_routes_to_apps(
         has_route_rules: whether the cluster's feature level supports route rules.
         unselected: the services that this deploy leaves unchanged. Their labels still affect other services' routes.
     """
-    from api.formats.compose.traefik import routers as traefik
-    from api.formats.compose.traefik.exposure_check import (
-        RouterRequestMatch,
-        TranslatedRoute,
-        restrict_overlapping_routes,
-    )
-    from api.formats.compose.traefik.labels import read_label_definitions
-
     result, secrets = dict(apps), dict[str, ComposeContent]()
     static, refusals = _read_traefik_config(proxies, contents)
     declared = read_label_definitions((app.labels for app in apps.values()), static, has_route_rules=has_route_rules)

@@ -16,6 +16,9 @@ from msgspec import Struct
 from api.formats.helm.charts.model import ChartError, ChartRenderRequest, RenderedChart
 from consensus.encoding.expansion_limits import ExpansionBudget, TooLarge
 from runtime import oom_scores
+lazy from api.formats.helm.charts.chart_archive import read_archive
+lazy from api.formats.helm.charts.lookup_function import make_lookup
+lazy from api.formats.helm.charts.rendering import Release, render
 
 CPU_S = 60
 MEMORY_BYTES = 2 * 1024**3
@@ -77,10 +80,6 @@ def main() -> None:
 
 
 def _render_request(request: ChartRenderRequest) -> RenderedChart:
-    from api.formats.helm.charts.chart_archive import read_archive
-    from api.formats.helm.charts.lookup_function import make_lookup
-    from api.formats.helm.charts.rendering import Release, render
-
     chart = read_archive(request.archive)
     release = Release(
         name=request.name,

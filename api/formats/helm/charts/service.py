@@ -13,6 +13,7 @@ from api.formats.helm.charts.model import (
     RenderedChart,
     RepositoryResolver,
 )
+lazy from api.formats.helm.charts.dependencies import add_missing_subcharts
 
 _MAX_CONCURRENT = 2
 """The limit on concurrent renders, and on concurrent searches. Each render may use up to 2 GiB."""
@@ -36,8 +37,6 @@ class HelmChartService:
 
     async def complete(self, archive: bytes, repository_at: RepositoryResolver) -> bytes:
         """Return the chart archive after adding the subcharts that Chart.yaml lists but `charts/` lacks."""
-        from api.formats.helm.charts.dependencies import add_missing_subcharts
-
         return await add_missing_subcharts(archive, repository_at, self.fetch)
 
     async def search(self, source: ChartRepository, search: ChartSearchCriteria) -> list[ChartVersion]:

@@ -26,6 +26,7 @@ from hivemind.cli.inputs.password_input import (
 )
 from hivemind.client import ApiError, ServerUnreachable, UntrustedServer
 from hivemind.terminal.printing import extract_and_print_warnings, print_in_output_format
+lazy from hivemind.cli.commands.access.single_sign_on import can_open_browser, run_sso_login
 
 
 @click.command()
@@ -75,9 +76,6 @@ def login(
         password = read_password_from_stdin()
     link = _choose_login_connection(session, ca_fingerprint)
     if sso:
-        # Imported lazily, because its HTTP server would slow down `whoami` and `logout`.
-        from hivemind.cli.commands.access.single_sign_on import can_open_browser, run_sso_login
-
         has_browser = not no_browser and can_open_browser()
         _save_login_context(
             session, link, name, run_sso_login(replace(session, given_link=link), provider, has_browser=has_browser)

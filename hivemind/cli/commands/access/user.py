@@ -14,6 +14,7 @@ from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows_async
 from hivemind.terminal.notes_and_exit_codes import print_note
 from hivemind.terminal.printing import print_in_output_format
+lazy from hivemind.client import ApiError
 lazy from hivemind.client._async.requests import AsyncRequests
 
 _COLUMNS = {"ID": "id", "ROLE": "role", "GROUPS": "groups", "TOTP": "totp", "CREATED": "created_at"}
@@ -70,8 +71,6 @@ async def _list_owned_automations(client: AsyncRequests, name: str) -> list[dict
 
     The list is empty if the cluster runs an older Hivemind version without this API.
     """
-    from hivemind.client import ApiError
-
     try:
         rows = await fetch_all_rows_async(client, "/owners", "objects")
     except ApiError as error:

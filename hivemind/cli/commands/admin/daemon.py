@@ -11,6 +11,9 @@ import click
 from hivemind.cli.commands.admin.linux import require_linux
 from hivemind.settings import SETTINGS
 from hivemind.terminal.notes_and_exit_codes import ExitCode
+lazy from hivemind.config import ConfigError, load
+lazy from hivemind.lifecycle.errors import StartupError
+lazy from hivemind.node.process import run_daemon
 
 
 def _add_setting_options(command: Any) -> Any:
@@ -33,11 +36,6 @@ def _add_setting_options(command: Any) -> Any:
 def daemon(config: Path | None, **flags: Any) -> None:
     """Run a node. Without --join or existing state, it creates a new cluster."""
     require_linux()
-    # Imported here, so that other commands do not load the server's libraries.
-    from hivemind.config import ConfigError, load
-    from hivemind.lifecycle.errors import StartupError
-    from hivemind.node.process import run_daemon
-
     read = partial(load, flags, os.environ, config)
     try:
         run_daemon(read(), read)

@@ -5,10 +5,14 @@ import sys
 from pathlib import Path
 
 import click
+lazy import msgspec
 
 from hivemind.cli.commands.admin.linux import require_linux
 from hivemind.system.interruptible import run_interruptible
 from hivemind.terminal.notes_and_exit_codes import ExitCode
+lazy from hivemind.config import ConfigError, load
+lazy from hivemind.machine.doctor import run_all_checks
+lazy from hivemind.machine.doctor_findings import FindingSeverity
 
 
 @click.command()
@@ -22,12 +26,6 @@ def doctor(config: Path | None, data_dir: str | None, output: str) -> None:
     nothing. Exits 1 if it finds a problem.
     """
     require_linux()
-    import msgspec
-
-    from hivemind.config import ConfigError, load
-    from hivemind.machine.doctor import run_all_checks
-    from hivemind.machine.doctor_findings import FindingSeverity
-
     try:
         settings = load({"data_dir": data_dir}, os.environ, config)
     except ConfigError as error:

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any, NoReturn
 
 import click
+lazy import structlog
 
 from consensus.atomic_files import open_private_replacement
 from hivemind.cli.commands.admin.linux import require_linux
@@ -15,7 +16,14 @@ from hivemind.cli.connection.session import Session, pass_session
 from hivemind.terminal.notes_and_exit_codes import ExitCode
 from hivemind.terminal.printing import print_in_output_format
 lazy from consensus.replica.failed_entry import FailedEntry
+lazy from hivemind.client import pinning
+lazy from hivemind.config import default_data_dir
+lazy from hivemind.peer.identity import Identity
+lazy from hivemind.recovery import backup_file, offline
+lazy from hivemind.recovery.backup_file import BACKUP_ERRORS
 lazy from hivemind.recovery.missing_resources import MissingResource
+lazy from hivemind.recovery.repairs import explain_failed_entry
+lazy from runtime.peers.errors import IdentityBroken, IdentityMissing
 
 _ENTRIES_SHOWN = 10
 _FILE = click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
@@ -42,13 +50,9 @@ def backup(session: Session, data_dir: Path | None, stale: bool, file: Path) -> 
     copy of a node's `identity` directory, which holds the key (`admin restore --key-from`). `backup init` backs up all
     of this automatically.
     """
-    from hivemind.recovery import backup_file
-
     with exit_on_file_errors():
         if data_dir is not None:
             require_linux("--from")
-            from hivemind.recovery import offline
-
             failed = offline.back_up(data_dir, file)
             os.chmod(file, 0o600)
             about = backup_file.summarize_backup(file)
@@ -80,8 +84,6 @@ def recover(data_dir: Path, yes: bool) -> None:
     new nodes.
     """
     require_linux()
-    from hivemind.recovery import offline
-
     if not yes:
         click.confirm(f"Make the node in {data_dir} the only voter of its cluster? This cannot be undone.", abort=True)
     with exit_on_file_errors():
@@ -99,13 +101,9 @@ def inspect(path: Path, output: str) -> None:
 
     A backup's date is the time of its last change.
     """
-    from hivemind.recovery import backup_file
-
     with exit_on_file_errors():
         if path.is_dir():
             require_linux("DATA_DIR")
-            from hivemind.recovery import offline
-
             node = offline.describe_stopped_node(path)
             print_in_output_format(output, node.summary)
             warn_of_failed_entries(node.failed, path)
@@ -121,11 +119,6 @@ def inspect(path: Path, output: str) -> None:
 def ca(data_dir: Path | None, fingerprint: bool) -> None:
     """Print the cluster's CA certificate, which clients use to verify nodes."""
     require_linux()
-    from hivemind.client import pinning
-    from hivemind.config import default_data_dir
-    from hivemind.peer.identity import Identity
-    from runtime.peers.errors import IdentityBroken, IdentityMissing
-
     try:
         identity = Identity.load(data_dir or default_data_dir())
     except IdentityMissing as error:
@@ -144,9 +137,6 @@ def exit_on_file_errors() -> Iterator[None]:
 
     Log events are suppressed, because the commands print what matters themselves.
     """
-    import structlog
-
-    from hivemind.recovery.backup_file import BACKUP_ERRORS
 
     def drop(*_: object) -> NoReturn:
         raise structlog.DropEvent
@@ -163,8 +153,6 @@ def exit_on_file_errors() -> Iterator[None]:
 
 def warn_of_failed_entries(failed: Sequence[FailedEntry], data_dir: Path) -> None:
     """Warn about Raft log entries that cannot be applied, and explain how to repair the node."""
-    from hivemind.recovery.repairs import explain_failed_entry
-
     for number, entry in enumerate(failed[:_ENTRIES_SHOWN]):
         click.echo(f"warning: {entry if number else explain_failed_entry(entry, data_dir)}", err=True)
     if len(failed) > _ENTRIES_SHOWN:

@@ -8,6 +8,9 @@ import click
 from hivemind.cli.commands.admin.linux import require_linux
 from hivemind.system.interruptible import run_interruptible
 from hivemind.terminal.notes_and_exit_codes import ExitCode, warn
+lazy from hivemind.config import default_data_dir
+lazy from hivemind.credentials import password_reset
+lazy from runtime.peers.errors import PeerError
 
 
 @click.command()
@@ -23,10 +26,6 @@ def reset_password(data_dir: Path | None, user: str) -> None:
     Run it on a node as the daemon's user, because it reads the data directory.
     """
     require_linux()
-    from hivemind.config import default_data_dir
-    from hivemind.credentials import password_reset
-    from runtime.peers.errors import PeerError
-
     try:
         password, warnings = run_interruptible(password_reset.reset, data_dir or default_data_dir(), user)
     except PeerError as error:

@@ -12,6 +12,8 @@ import click
 
 from hivemind.cli.commands.admin.files import exit_on_file_errors, make_data_dir_option, warn_of_failed_entries
 from hivemind.cli.commands.admin.linux import require_linux
+lazy from hivemind.lifecycle import cloned_machine_check
+lazy from hivemind.recovery import offline, repairs
 lazy from hivemind.recovery.repairs import RepairResult
 
 _FROM = make_data_dir_option("--from", "data_dir", required=True, text="Data directory of the stopped node.")
@@ -27,8 +29,6 @@ def skip_entry(index: Sequence[int], data_dir: Path) -> None:
     be applied is refused. The old files are copied to a folder in the data directory.
     """
     require_linux()
-    from hivemind.recovery import repairs
-
     with exit_on_file_errors():
         done = repairs.skip_failing_log_entries(data_dir, index)
     _show_repair_result(done)
@@ -61,8 +61,6 @@ def drop_row(table: str, key: str, data_dir: Path, at: tuple[int, int] | None) -
     dropped. The old files are copied to a folder in the data directory.
     """
     require_linux()
-    from hivemind.recovery import repairs
-
     with exit_on_file_errors():
         done = repairs.drop_state_row(data_dir, table, key, None if at is None else repairs.RaftLogPosition(*at))
     _show_repair_result(done)
@@ -80,8 +78,6 @@ def renew(data_dir: Path) -> None:
     the daemons.
     """
     require_linux()
-    from hivemind.recovery import offline
-
     with exit_on_file_errors():
         identity = offline.renew_certificate(data_dir, time.time())
     until = identity.certificate.not_valid_after_utc
@@ -96,8 +92,6 @@ def readmit(data_dir: Path) -> None:
     Shut down the other machine with its identity first. If that one still responds, this one is refused again.
     """
     require_linux()
-    from hivemind.lifecycle import cloned_machine_check
-
     with exit_on_file_errors():
         if not cloned_machine_check.readmit(data_dir):
             raise ValueError(f"--from: expected the data directory of a node that was refused as a clone: {data_dir}")

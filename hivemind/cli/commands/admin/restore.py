@@ -4,6 +4,7 @@ import socket
 import time
 from pathlib import Path
 from typing import Any
+lazy import os
 
 import click
 
@@ -22,8 +23,30 @@ from hivemind.cli.inputs.backup_options import (
 )
 from hivemind.system.interruptible import run_interruptible
 from hivemind.terminal.notes_and_exit_codes import warn
+lazy from consensus.clock_steps import TOLERANCE_S
+lazy from consensus.encoding.timestamp import format_utc
+lazy from consensus.model.sizes_and_durations import format_duration
+lazy from consensus.queries.deploys.git_stacks import find_stack_pipeline
+lazy from consensus.queries.stacks.stack_history import describe_deploys_lost_by_restore
+lazy from hivemind.config import ConfigError, generate_node_id, load
+lazy from hivemind.lifecycle.errors import StartupError
+lazy from hivemind.machine.cluster_restore import restore_cluster
+lazy from hivemind.machine.systemd_service import ServiceError
+lazy from hivemind.node.host.lockfile import AlreadyRunning
+lazy from hivemind.recovery import (
+    backup_file,
+    cluster_restore_plan,
+    portable_settings,
+    restore_from_state_backup,
+    unused_node,
+)
 lazy from hivemind.recovery.cluster_restore_plan import ClusterRestorePlan
 lazy from hivemind.recovery.restore_from_state_backup import RestoreSummary
+lazy from hivemind.settings import NODE_ID
+lazy from runtime.backups.clusters.incarnations import format_time
+lazy from runtime.backups.repository.repository import Repository
+lazy from runtime.peers.errors import IdentityBroken, IdentityMissing
+lazy from runtime.stores.store import StoreError
 
 CONFIG_OPTION = click.option(
     "--config",
@@ -93,11 +116,6 @@ def restore(
 
 def resolve_data_dir_and_name(config: Path | None, data_dir: Path | None, name: str | None) -> tuple[Path, str | None]:
     """Return the data directory and the node name that the daemon will use. Raises click.UsageError."""
-    import os
-
-    from hivemind.config import ConfigError, load
-    from hivemind.settings import NODE_ID
-
     if name and not NODE_ID.fullmatch(name):
         raise click.BadParameter(f"expected an id of a-z, 0-9, '.' and '-', got {name!r}", param_hint="--name")
     if data_dir is not None and config is None:
@@ -110,17 +128,12 @@ def resolve_data_dir_and_name(config: Path | None, data_dir: Path | None, name: 
 
 
 def _generate_node_name() -> str:
-    from hivemind.config import generate_node_id
-
     return generate_node_id(socket.gethostname())
 
 
 def _restore_file(
     file: Path, data_dir: Path, name: str | None, key_from: Path | None, reset_admin: bool
 ) -> RestoreSummary:
-    from hivemind.recovery import backup_file, restore_from_state_backup
-    from runtime.peers.errors import IdentityBroken, IdentityMissing
-
     node_id = name or _generate_node_name()
     try:
         done = restore_from_state_backup.restore(
@@ -150,14 +163,6 @@ def _restore_repository(
     rehearsal: bool,
     **s3: Any,
 ) -> RestoreSummary:
-    from hivemind.lifecycle.errors import StartupError
-    from hivemind.machine.cluster_restore import restore_cluster
-    from hivemind.machine.systemd_service import ServiceError
-    from hivemind.node.host.lockfile import AlreadyRunning
-    from hivemind.recovery import cluster_restore_plan, portable_settings, unused_node
-    from runtime.backups.repository.repository import Repository
-    from runtime.stores.store import StoreError
-
     if passphrase is None:
         raise click.UsageError("--passphrase-file is required with LOCATION")
     if rehearsal and host_paths:
@@ -197,10 +202,6 @@ def _restore_repository(
 
 
 def _show_restore_summary(done: RestoreSummary) -> None:
-    from consensus.clock_steps import TOLERANCE_S
-    from consensus.encoding.timestamp import format_utc
-    from consensus.model.sizes_and_durations import format_duration
-
     counts = f"{done.apps} app{'s' * (done.apps != 1)} and {done.users} user{'s' * (done.users != 1)}"
     click.echo(f"Restored {counts} from index {done.index} as cluster {done.cluster}.")
     date, age_s = format_utc(done.date_s)[:16].replace("T", " "), time.time() - done.date_s
@@ -213,8 +214,6 @@ def _show_restore_summary(done: RestoreSummary) -> None:
 
 
 def _show_stacks(plan: ClusterRestorePlan) -> None:
-    from runtime.backups.clusters.incarnations import format_time
-
     for stack in plan.stacks:
         what = "data" if stack.contents is None else "code, secrets and data"
         databases = ", ".join(each.app for each in stack.volumes if each.replays_wal and each.app)
@@ -229,9 +228,6 @@ def _show_stacks(plan: ClusterRestorePlan) -> None:
 
 
 def _show_reverted_deploys(plan: ClusterRestorePlan, stack: str, at_s: float) -> None:
-    from consensus.queries.deploys.git_stacks import find_stack_pipeline
-    from consensus.queries.stacks.stack_history import describe_deploys_lost_by_restore
-
     if reverted := describe_deploys_lost_by_restore(plan.image.state, stack, at_s):
         advice = "Deploy it again"
         if find_stack_pipeline(plan.image.state, stack) is not None:

@@ -8,6 +8,9 @@ import click
 
 from hivemind.cli.commands.admin.linux import require_linux
 from hivemind.terminal.notes_and_exit_codes import ExitCode
+lazy from hivemind.config import ConfigError, has_identity, load
+lazy from hivemind.machine import systemd_service
+lazy from hivemind.machine.upgrade_restart import stop_writer_for_upgrade
 
 _CONFIG = Path("/etc/hivemind/config.yaml")
 
@@ -27,17 +30,12 @@ def install_service(config: Path, only_print: bool) -> None:
     Run it again if the program has moved. The daemon restarts; containers keep running.
     """
     require_linux()
-    from hivemind.config import ConfigError, has_identity, load
-    from hivemind.machine import systemd_service
-
     if only_print:
         click.echo(systemd_service.render_unit(config.absolute()), nl=False)
         return
     try:
         was_member = os.access(config, os.R_OK) and has_identity(load({}, {}, config).data_dir)
         if was_member:
-            from hivemind.machine.upgrade_restart import stop_writer_for_upgrade
-
             stop_writer_for_upgrade(load({}, {}, config).data_dir)
         settings = systemd_service.install(config.absolute())
     except ConfigError as error:
@@ -65,8 +63,6 @@ def uninstall_service() -> None:
     Settings, data and containers are kept. To remove the node from its cluster, run `hivemind leave` first.
     """
     require_linux()
-    from hivemind.machine import systemd_service
-
     try:
         systemd_service.uninstall()
     except (systemd_service.ServiceError, OSError) as error:

@@ -11,6 +11,7 @@ import click
 
 from hivemind.cli.commands.admin.files import exit_on_file_errors, make_data_dir_option
 from hivemind.cli.commands.admin.linux import require_linux
+lazy from runtime.volumes.fence.override import OverrideFile
 
 _WAIT_S, _POLL_S = 10.0, 0.1
 
@@ -24,8 +25,6 @@ def unfence(data_dir: Path) -> None:
     they promote a copy and two databases accept writes (split brain). The override ends as soon as a leader responds.
     """
     require_linux()
-    from runtime.volumes.fence.override import OverrideFile
-
     if sys.stdin.isatty():
         click.confirm(
             "If the other machines are still running, two writers will accept requests. Are they off?", abort=True

@@ -3,12 +3,15 @@
 from pathlib import Path
 
 import click
+lazy import trio
 
 from hivemind.cli.commands.admin.files import make_data_dir_option
 from hivemind.cli.commands.admin.linux import require_linux
 from hivemind.cli.commands.admin.restore import CONFIG_OPTION, resolve_data_dir_and_name
 from hivemind.system.interruptible import run_interruptible
-lazy from hivemind.recovery.cluster_restore_progress import ClusterRestoreProgress
+lazy from hivemind.recovery.cluster_restore_progress import ClusterRestoreProgress, fetch_progress
+lazy from hivemind.terminal.progress import show_bar
+lazy from runtime.peers.errors import PeerError, PeerTimeout, PeerUnreachable
 
 _POLL_S = 1.0
 
@@ -43,12 +46,6 @@ def wait_restored(data_dir: Path | None, config: Path | None, timeout: int) -> N
 
 
 async def _follow(data_dir: Path, timeout_s: float) -> ClusterRestoreProgress:
-    import trio
-
-    from hivemind.recovery.cluster_restore_progress import fetch_progress
-    from hivemind.terminal.progress import show_bar
-    from runtime.peers.errors import PeerError, PeerTimeout, PeerUnreachable
-
     shown: dict[str, str] = {}
     deadline_s = trio.current_time() + timeout_s
     with show_bar("Restoring stacks") as bar:

@@ -20,6 +20,8 @@ from hivemind.client import ApiError
 from hivemind.client.address import path_part
 from hivemind.terminal.notes_and_exit_codes import ExitCode, print_note
 from hivemind.terminal.printing import extract_and_print_warnings, print_in_output_format, print_sentence_or_fields
+lazy from hivemind.progress.app_progress import wait_for_replicas
+lazy from hivemind.progress.deploy_changes import print_new_app_warnings
 
 _MAX_LISTED_PORTS = 5
 _SCHEMES = {**dict.fromkeys((80, 3000, 5000, 8000, 8080), "http"), 443: "https", 8443: "https"}
@@ -51,9 +53,6 @@ def deploy_app(session: Session, file: Path | None, detach: bool, timeout: float
         return
     answer = extract_and_print_warnings(session.output, session.ask(lambda client: client.post("/deploy", body)))
     if not detach:
-        from hivemind.progress.app_progress import wait_for_replicas
-        from hivemind.progress.deploy_changes import print_new_app_warnings
-
         wait_for_replicas(session, body["name"], timeout, is_deploy=True)
         print_new_app_warnings(session, body["name"])
     print_sentence_or_fields(session.output, answer, f"{body['name']} is {'starting' if detach else 'deployed'}.")
@@ -99,8 +98,6 @@ def list_app_urls(spec: Mapping[str, Any], server: str) -> list[str]:
 
 def _find_app_namespace(session: Session, name: str) -> str | None:
     """Return the namespace of the app `name`, or None if there is no such app."""
-    from hivemind.client import ApiError
-
     try:
         app = session.ask(lambda client: client.get(f"/apps/{path_part(name)}"))
     except ApiError as error:

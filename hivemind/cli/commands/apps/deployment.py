@@ -15,6 +15,7 @@ from hivemind.cli.specs.strategy_options import add_strategy_options, make_strat
 from hivemind.cli.templates.list_view import Row, as_list_command
 from hivemind.cli.templates.request_commands import add_request
 from hivemind.terminal.printing import extract_and_print_warnings, print_in_output_format
+lazy from hivemind.progress.deployment_progress import wait_for_deployment
 
 _COLUMNS = {
     "ID": "id",
@@ -75,8 +76,6 @@ def create(session: Session, file: Path | None, execute: bool, detach: bool, tim
     if execute:
         session.ask(lambda client: client.post(f"/deployments/{answer['id']}/execute"))
         if not detach:
-            from hivemind.progress.deployment_progress import wait_for_deployment
-
             answer = {**answer, "message": wait_for_deployment(session, answer["id"], timeout)}
     print_in_output_format(session.output, answer)
 
@@ -107,8 +106,6 @@ add_request(deployment, "info", "GET", "/deployments/{deployment_id}", "Show a d
 def status(session: Session, deployment_id: str, wait: bool, timeout: float) -> None:
     """Show the progress of a deployment."""
     if wait:
-        from hivemind.progress.deployment_progress import wait_for_deployment
-
         wait_for_deployment(session, deployment_id, timeout)
     print_in_output_format(
         session.output, session.ask(lambda client: client.get(f"/deployments/{deployment_id}/status"))
@@ -124,8 +121,6 @@ def execute(session: Session, deployment_id: str, detach: bool, timeout: float) 
     """Start a deployment."""
     answer = session.ask(lambda client: client.post(f"/deployments/{deployment_id}/execute"))
     if not detach:
-        from hivemind.progress.deployment_progress import wait_for_deployment
-
         answer = {**answer, "message": wait_for_deployment(session, deployment_id, timeout)}
     print_in_output_format(session.output, answer)
 

@@ -25,6 +25,7 @@ from hivemind.deploying.connection import fetch_all_rows
 from hivemind.progress.job_run_progress import get_newest_run_id, wait_for_run
 from hivemind.terminal.notes_and_exit_codes import print_note
 from hivemind.terminal.printing import extract_and_print_warnings, print_in_output_format
+lazy from consensus.model.job import JobSpec
 
 _COLUMNS = {
     "NAME": "name",
@@ -200,8 +201,6 @@ def update(session: Session, file: Path | None, unset: Sequence[str], **options:
     Flags override the job's current spec, or --file. ARGS after -- replace the command's arguments. The image tag is
     resolved again only with --image or --file.
     """
-    from consensus.model.job import JobSpec
-
     base = _fetch_job_spec(session, options["name"]) if file is None else _read_job_file(file)
     unset_fields(base, unset, JobSpec, file=file)
     body = _make_job_body(base, **options)
@@ -212,8 +211,6 @@ def update(session: Session, file: Path | None, unset: Sequence[str], **options:
 
 
 def _read_job_file(file: Path) -> dict[str, Any]:
-    from consensus.model.job import JobSpec
-
     return coerce_quoted_scalars(expand_short_forms(read_body(file)), JobSpec)
 
 

@@ -21,6 +21,8 @@ from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.terminal.notes_and_exit_codes import print_note
 from hivemind.terminal.printing import extract_and_print_warnings, print_in_output_format
+lazy from hivemind.cli.waits.git_runs import follow_stack_run
+lazy from hivemind.progress.build_steps import can_show_steps
 
 _COLUMNS = {
     "NAME": "name",
@@ -290,8 +292,6 @@ def _show_or_follow_run(session: Session, name: str, answer: dict[str, Any], fol
     if not follow:
         print_in_output_format(session.output, answer)
     elif (stack := _find_stack_to_show_as_steps(session, name)) is not None:
-        from hivemind.cli.waits.git_runs import follow_stack_run
-
         follow_stack_run(session.with_namespace(stack), stack, answer["run_id"])
     else:
         follow_pipeline_run_log(session, name, answer["run_id"])
@@ -301,9 +301,6 @@ def _find_stack_to_show_as_steps(session: Session, name: str) -> str | None:
     """At a terminal, return the stack that the pipeline deploys, if any."""
     if session.output != "table" or not sys.stdout.isatty():
         return None
-    # Imported lazily: it is slow to import, and most commands do not wait.
-    from hivemind.progress.build_steps import can_show_steps
-
     if not can_show_steps(session.output):
         return None
     found = session.ask(lambda client: client.get(f"/cicd/pipelines/{path_part(name)}"))

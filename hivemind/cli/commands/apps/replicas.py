@@ -12,7 +12,10 @@ from hivemind.cli.templates.request_commands import MULTIPLE_NAMES, run_for_each
 from hivemind.client.address import path_part
 from hivemind.client.error_text import is_unknown_path
 from hivemind.deploying.connection import fetch_all_rows
+lazy from hivemind.cli.connection.namespace_guard import run_with_namespace_guard
+lazy from hivemind.client import ApiError
 lazy from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.progress.app_progress import wait_for_replicas
 
 _detach = click.option("--detach", "-d", is_flag=True, help="Do not wait for the replicas.")
 _timeout = click.option(
@@ -61,8 +64,6 @@ def _change_replicas_and_wait(
         typed: the argument that the user typed for an app, if it was not just the name.
         message: replaces the API's message in table output.
     """
-    from hivemind.cli.connection.namespace_guard import run_with_namespace_guard
-
     changed: list[str] = []
 
     async def work(client: AsyncRequests, name: str) -> Any:
@@ -72,9 +73,6 @@ def _change_replicas_and_wait(
         return answer if message is None or session.output != "table" else {**answer, "message": message}
 
     def wait() -> None:
-        from hivemind.client import ApiError
-        from hivemind.progress.app_progress import wait_for_replicas
-
         for name in changed:
             try:
                 wait_for_replicas(session, name, timeout_s)
@@ -167,8 +165,6 @@ async def _request_scale(client: AsyncRequests, name: str, replicas: int) -> Any
 
 async def _post_if_node_supports(client: AsyncRequests, path: str) -> Any:
     """POST to `path` and return the response, or None if the node's version does not have this operation."""
-    from hivemind.client import ApiError
-
     try:
         return await client.post(path)
     except ApiError as error:
@@ -198,8 +194,6 @@ async def _fetch_replicas_before_stop(client: AsyncRequests, name: str) -> int:
 @pass_session
 def restart(session: Session, name: Sequence[str], every: bool) -> None:
     """Replace the replicas of apps one by one."""
-
-    from hivemind.cli.connection.namespace_guard import run_with_namespace_guard
 
     async def work(client: AsyncRequests, name: str) -> Any:
         path = f"/apps/{path_part(name)}"

@@ -5,6 +5,7 @@ import time
 from typing import Any
 
 import click
+lazy import trio
 
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.templates.logs import parse_time_option
@@ -42,8 +43,6 @@ def requests(
     query = {"status": status, "node": node}
 
     async def print_all(client: Client) -> None:
-        import trio
-
         began_s = time.time()
         answer = await client.get(path, limit=limit, since=since, **query)
         for problem in answer["problems"]:

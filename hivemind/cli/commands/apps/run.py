@@ -11,6 +11,7 @@ from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.trailing_command import IS_DELIMITED_KEY, EntrypointCommand
 from hivemind.cli.specs.app_spec import make_deploy_body
 from hivemind.terminal.notes_and_exit_codes import print_note
+lazy from hivemind.cli.commands.apps.run_once import make_unique_name, run_one_off_container
 
 _UNSUPPORTED_FLAG_HINTS = {
     "--annotation": "--label KEY=VALUE sets a label",
@@ -94,8 +95,6 @@ def run(
             print_note(f"note: with --detach, the app runs until `hivemind rm {argument}`, despite --rm")
         deploy_app(session, file=None, image=image, args=args, name=name or _derive_name_from_image(image), **options)
         return
-    from hivemind.cli.commands.apps.run_once import make_unique_name, run_one_off_container
-
     del options["detach"], options["timeout"]
     body = make_deploy_body(
         None, image=image, args=args, name=name or make_unique_name(_derive_name_from_image(image)), **options

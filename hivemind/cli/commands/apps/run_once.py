@@ -14,7 +14,10 @@ from hivemind.client import ApiError
 from hivemind.client.address import path_part
 from hivemind.system.interruptible import list_termination_signals
 from hivemind.terminal.notes_and_exit_codes import ExitCode
+lazy from hivemind.cli.commands.containers import exec_terminal
+lazy from hivemind.cli.templates.logs import print_resource_log
 lazy from hivemind.client import Client
+lazy from hivemind.progress.polling import poll_on_events, poll_until
 
 _WAITING = ("pending", "assigned", "preparing", "starting")
 _SLEEP_FOREVER = ["sleep", "2147483647"]
@@ -53,9 +56,7 @@ def run_one_off_container(session: Session, body: dict[str, Any], *, interactive
             session = replace(session, namespace=app.get("namespace"))
         container = session.run(lambda client: _wait_for_container_start(client, name))
         if interactive:
-            from hivemind.cli.commands.containers.exec_terminal import run
-
-            return run(session, container, command, interactive=True, terminal=terminal)
+            return exec_terminal.run(session, container, command, interactive=True, terminal=terminal)
         return _print_logs_until_exit(session, container)
     finally:
         _delete(session, name)
@@ -81,8 +82,6 @@ def _treat_signals_as_interrupt() -> None:
 
 async def _wait_for_container_start(client: Client, name: str) -> str:
     """Wait until the app's container is running or has exited, and return its ID. Prints the reasons for waiting."""
-    from hivemind.progress.polling import poll_on_events
-
     container: dict[str, Any] = {}
     said = ""
 
@@ -105,14 +104,10 @@ async def _wait_for_container_start(client: Client, name: str) -> str:
 
 def _print_logs_until_exit(session: Session, container: str) -> int:
     """Print the container's output until it exits, and return its exit code."""
-    from hivemind.cli.templates.logs import print_resource_log
-
     if not print_resource_log(session, "containers", container, follow=True):
         return ExitCode.INTERRUPTED
 
     async def ended(client: Client) -> dict[str, Any]:
-        from hivemind.progress.polling import poll_until
-
         state: dict[str, Any] = {}
 
         async def look() -> bool:

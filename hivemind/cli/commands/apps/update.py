@@ -26,7 +26,12 @@ from hivemind.terminal.printing import (
     print_in_output_format,
     print_sentence_or_fields,
 )
+lazy from consensus.model.app_spec import AppSpec
 lazy from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.progress.app_progress import wait_for_replicas
+lazy from hivemind.progress.deployment_progress import wait_for_deployment
+lazy from hivemind.progress.replication_progress import wait_for_replication
+lazy from hivemind.progress.rollout_progress import wait_for_rollback
 
 _COMMAND_FIELDS = ("args", "command", "entrypoint")
 """The spec's list fields that form a single value, and so are never merged item by item."""
@@ -98,8 +103,6 @@ def update(
     resolved again only with --image or --file. Only --image upgrades a catalog app, or retries an image that was rolled
     back.
     """
-    from consensus.model.app_spec import AppSpec
-
     strategy = make_strategy_body(options)
     base = session.run(lambda client: client.app_spec(name)) if file is None else {}
     unset_fields(base, unset, AppSpec, file=file)
@@ -137,9 +140,6 @@ def update_app_and_wait(
     answer = extract_and_print_warnings(session.output, send_with_optional_param(put, "pull") if pulls else put())
     outcome = "being updated"
     if not detach:
-        from hivemind.progress.deployment_progress import wait_for_deployment
-        from hivemind.progress.replication_progress import wait_for_replication
-
         message = wait_for_deployment(session, answer["deployment_id"], timeout_s)
         if body.get("database") and not before[0]["spec"].get("database"):
             names = [each["name"] for each in body.get("volumes", ()) if not each.get("per_replica")]
@@ -276,13 +276,8 @@ def roll_back_app(session: Session, name: str, to: int | None, *, detach: bool, 
 
     answer = extract_and_print_warnings(session.output, session.ask(work))
     if not detach and (started := answer.get("deployment_id")):
-        from hivemind.progress.deployment_progress import wait_for_deployment
-
         answer = {**answer, "message": wait_for_deployment(session, started, timeout_s)}
     elif not detach:
-        from hivemind.progress.app_progress import wait_for_replicas
-        from hivemind.progress.rollout_progress import wait_for_rollback
-
         wait_for_rollback(session, answer["id"], timeout_s)
         wait_for_replicas(session, name, timeout_s)
     print_sentence_or_fields(session.output, answer, f"{name} is {'being ' if detach else ''}rolled back.")

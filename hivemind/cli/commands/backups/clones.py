@@ -18,6 +18,8 @@ from hivemind.terminal.notes_and_exit_codes import exit_with_note_on_ctrl_c, pri
 from hivemind.terminal.printing import print_in_output_format
 from hivemind.terminal.table import escape_control_characters
 lazy from hivemind.client import Client
+lazy from hivemind.progress.polling import poll_until
+lazy from hivemind.terminal.progress import show_bar
 
 _COLUMNS = {"STACK": "name", "RESULT": "status", "POINT": "point", "LAST PASSED": "last_passed_at"}
 
@@ -106,9 +108,6 @@ def verify(session: Session, stacks: Sequence[str], point: str | None, detach: b
 
 
 async def _wait_for_restore_tests(client: Client, stacks: Sequence[str]) -> list[dict[str, Any]]:
-    from hivemind.progress.polling import poll_until
-    from hivemind.terminal.progress import show_bar
-
     results: list[dict[str, Any]] = []
 
     async def look() -> bool:

@@ -14,10 +14,18 @@ from hivemind.system.secret_files import list_passphrase_candidates
 from hivemind.terminal.control_escaping import EscapingByteWriter
 from hivemind.terminal.notes_and_exit_codes import ExitCode, print_note, warn
 from hivemind.terminal.printing import print_in_output_format
-lazy from hivemind.recovery.export.cluster_check import Findings
-lazy from hivemind.recovery.export.exportable_point import ExportablePoint
+lazy from consensus.encoding.timestamp import format_utc
+lazy from consensus.model.recovery_point import parse_selector_cutoff
+lazy from hivemind.cli.commands.admin.files import exit_on_file_errors
+lazy from hivemind.recovery.export import point_selection
+lazy from hivemind.recovery.export.cluster_check import Findings, judge_repository
+lazy from hivemind.recovery.export.exportable_point import ExportablePoint, ExportError
+lazy from hivemind.recovery.export.output_files import apply_saved_file_metadata, create_new_file_atomically
 lazy from hivemind.recovery.export.unlocking import PassphraseCandidates
+lazy from hivemind.system.interruptible import run_interruptible
+lazy from runtime.backups.repository.errors import SALVAGED
 lazy from runtime.stores.location import Location
+lazy from runtime.stores.store import StoreError
 
 _COLUMNS = {"NAME": "name", "KIND": "kind", "TIME": "time", "BYTES": "bytes", "ENCRYPTED": "encrypted"}
 
@@ -58,15 +66,6 @@ def export(
 
     Without --to, --list or --verify, it lists the recovery points.
     """
-    from consensus.model.recovery_point import parse_selector_cutoff
-    from hivemind.cli.commands.admin.files import exit_on_file_errors
-    from hivemind.recovery.export import point_selection
-    from hivemind.recovery.export.cluster_check import Findings
-    from hivemind.recovery.export.exportable_point import ExportError
-    from hivemind.recovery.export.unlocking import PassphraseCandidates
-    from hivemind.system.interruptible import run_interruptible
-    from runtime.backups.repository.errors import SALVAGED
-
     if (destination is not None) + lists_files + verify > 1:
         raise click.UsageError("expected at most one of --to, --list and --verify")
     if member is not None and destination is None:
@@ -141,9 +140,6 @@ async def _judge_location(
     is_empty: bool = False,
 ) -> bool:
     """Print whether the location's repository is complete, if it has one. Return whether the verification passes."""
-    from hivemind.recovery.export.cluster_check import judge_repository
-    from runtime.stores.store import StoreError
-
     try:
         # A name with a slash is a schedule.
         repository = None if "/" in (name or "") else await passphrase.unlock_repository(location)
@@ -183,9 +179,6 @@ async def _show_and_verify_recovery_points(
     points: Sequence[ExportablePoint], output: str, *, verify: bool
 ) -> dict[ExportablePoint, str]:
     """Print a row for each recovery point. Return the errors of those that fail their verification."""
-    from consensus.encoding.timestamp import format_utc
-    from hivemind.recovery.export.exportable_point import ExportError
-
     rows: list[dict[str, Any]] = []
     failures: dict[ExportablePoint, str] = {}
     for point in points:
@@ -231,8 +224,6 @@ def _print_damaged_files(point: ExportablePoint) -> None:
 
 
 async def _extract_recovery_point(point: ExportablePoint, member: str | None, destination: str) -> None:
-    from hivemind.recovery.export.output_files import apply_saved_file_metadata, create_new_file_atomically
-
     remarks = []
     if destination == "-":
         write = EscapingByteWriter(sys.stdout).write

@@ -11,7 +11,9 @@ from hivemind.cli.templates.data_loss import add_yes_option, confirm_if_interact
 from hivemind.client.address import path_part
 from hivemind.terminal.notes_and_exit_codes import warn
 from hivemind.terminal.printing import print_in_output_format
+lazy from consensus.model.sizes_and_durations import format_size
 lazy from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.progress.backup_progress import wait_for_backups
 
 _SIZES = {"CONSISTENCY": "consistency", "SIZE": "size", "ADDED": "added"}
 _RESULTS = {"STACK": "stack", "STATUS": "status", "POINT": "point", **_SIZES}
@@ -19,8 +21,6 @@ _POINTS = {"STACK": "stack", "POINT": "id", "CREATED": "created_at", "COMPLETE":
 
 
 def _show_rows_with_sizes(session: Session, rows: Sequence[Mapping[str, Any]], columns: dict[str, str]) -> None:
-    from consensus.model.sizes_and_durations import format_size
-
     if session.output == "table":
         rows = [{**row, "size": format_size(row["bytes"]), "added": format_size(row["added_bytes"])} for row in rows]
     print_in_output_format(session.output, rows, columns)
@@ -32,8 +32,6 @@ def _show_rows_with_sizes(session: Session, rows: Sequence[Mapping[str, Any]], c
 @pass_session
 def run(session: Session, stack: Sequence[str], detach: bool) -> None:
     """Back up stacks now (default: all), and wait. Exits 1 if a backup fails."""
-    from hivemind.progress.backup_progress import wait_for_backups
-
     names = list(stack) or ([session.namespace] if session.namespace else [])
     requested = session.ask(lambda client: client.post("/backups/run", {"stacks": names}))
     if detach:

@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 from typing import Any
+lazy import shlex
 
 import click
 
@@ -14,6 +15,8 @@ from hivemind.cli.templates.data_loss import add_yes_option, confirm_if_interact
 from hivemind.client.address import path_part
 from hivemind.terminal.notes_and_exit_codes import warn
 from hivemind.terminal.printing import extract_and_print_warnings, print_in_output_format
+lazy from consensus.model.backup_selection import split_node_and_path
+lazy from consensus.model.sizes_and_durations import memory_bytes
 lazy from hivemind.client._async.requests import AsyncRequests
 
 _PATH = "/backups/policy"
@@ -25,8 +28,6 @@ _PERIODS = ("last", "daily", "weekly", "monthly")
 
 
 def _parse_download_budget(context: click.Context, parameter: click.Parameter, text: str | None) -> int | None:
-    from consensus.model.sizes_and_durations import memory_bytes
-
     try:
         return None if text is None else memory_bytes(text)
     except ValueError as error:
@@ -93,8 +94,6 @@ def _show_policy(session: Session, response: dict[str, Any]) -> Any:
 
 
 def _format_recovery_instructions(policy: Mapping[str, Any]) -> str:
-    import shlex
-
     target, kept = policy["target"], [f"the location: {policy['location']}"]
     words = [target.get("path") or f"s3://{target['bucket']}/{target.get('prefix', '')}", "--passphrase-file", "FILE"]
     for field in ("endpoint", "region", "addressing_style", "access_key_id"):
@@ -178,8 +177,6 @@ def set_settings(
 
 
 def _update_included_paths(present: Sequence[str], added: Sequence[str], removed: Sequence[str]) -> list[str]:
-    from consensus.model.backup_selection import split_node_and_path
-
     choices = {split_node_and_path(each)[1] or each: each for each in (*present, *added)}
     for each in removed:
         if choices.pop(split_node_and_path(each)[1], None) is None:

@@ -5,13 +5,18 @@ from contextlib import aclosing
 from typing import Any
 
 import click
+lazy from msgspec import to_builtins
 
 from hivemind.cli.inputs.backup_options import location_options, parse_backup_location, passphrase_option
 from hivemind.cli.templates.data_loss import add_ignored_yes_option
 from hivemind.terminal.control_escaping import escape_control_sequences
 from hivemind.terminal.notes_and_exit_codes import print_note
 from hivemind.terminal.printing import print_in_output_format
-lazy from hivemind.recovery.repository_pruning import PruneResult
+lazy from consensus.model.sizes_and_durations import format_size
+lazy from hivemind.recovery.repository_pruning import PruneResult, prune_repository
+lazy from hivemind.system.interruptible import run_interruptible
+lazy from runtime.backups.repository.repository import Repository
+lazy from runtime.stores.store import StoreError
 
 
 @click.command()
@@ -30,14 +35,6 @@ def prune(
 
     It applies the cluster's retention, and may run during backups. Exits 1 if a stack cannot be pruned.
     """
-    from msgspec import to_builtins
-
-    from consensus.model.sizes_and_durations import format_size
-    from hivemind.recovery.repository_pruning import prune_repository
-    from hivemind.system.interruptible import run_interruptible
-    from runtime.backups.repository.repository import Repository
-    from runtime.stores.store import StoreError
-
     given = parse_backup_location(location, s3)
     results: list[PruneResult] = []
 

@@ -19,6 +19,8 @@ from hivemind.terminal.notes_and_exit_codes import exit_with_note_on_ctrl_c, pri
 from hivemind.terminal.printing import print_in_output_format
 from hivemind.terminal.table import escape_control_characters
 lazy from hivemind.client import Client
+lazy from hivemind.progress.replication_progress import wait_for_replication
+lazy from hivemind.progress.restore_progress import watch_restore
 
 _COLUMNS = {
     "NUMBER": "number",
@@ -151,8 +153,6 @@ async def wait_for_restore(client: Client, started: Mapping[str, Any]) -> dict[s
 
     Raises click.ClickException unless it succeeds.
     """
-    from hivemind.progress.restore_progress import watch_restore
-
     row = await watch_restore(client, started)
     _print_warnings(row)
     if row["status"] != "succeeded":
@@ -197,9 +197,6 @@ def follow_restore(session: Session, started: Mapping[str, Any], *, detach: bool
         return
     with exit_with_note_on_ctrl_c(f"The restore continues. {hint}"):
         row = session.run(lambda client: wait_for_restore(client, started))
-    # Imported lazily, because it is slow to import.
-    from hivemind.progress.replication_progress import wait_for_replication
-
     wait_for_replication(session.with_namespace(stack), [each["name"] for each in row["volumes"]])
     lines = [summary or f"Restored {_describe_restore_target(row)} to {describe_restore_source(row)}."]
     for each in (each for each in row["volumes"] if each["latest_commits"] and not row.get("only_data")):

@@ -12,6 +12,7 @@ from hivemind.deploying.connection import fetch_all_rows
 from hivemind.terminal.control_escaping import escape_control_sequences
 from hivemind.terminal.notes_and_exit_codes import print_note, warn
 from hivemind.terminal.printing import print_in_output_format
+lazy from consensus.model.sizes_and_durations import format_size
 lazy from hivemind.client._async.requests import AsyncRequests
 
 CHECK_COLUMNS = {"CHECK": "check_status", "CHECKED": "checked_at"}
@@ -52,8 +53,6 @@ def describe_backup_policy(policy: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _describe_restore_test_downloads(policy: Mapping[str, Any]) -> str:
-    from consensus.model.sizes_and_durations import format_size
-
     budget, used, days = (policy[f"verify_{name}"] for name in ("budget_bytes", "monthly_bytes", "cycle_days"))
     text = f"a budget of {format_size(budget)} a month" if budget else "no monthly budget"
     cycle = f"{days} day{'s' * (days > 1)}"

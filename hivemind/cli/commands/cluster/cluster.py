@@ -6,6 +6,7 @@ from urllib.parse import urlsplit
 
 import click
 from msgspec.structs import replace
+lazy import psutil
 
 from hivemind.cli.commands.cluster.join_token import token
 from hivemind.cli.commands.cluster.keys import keys
@@ -15,6 +16,7 @@ from hivemind.cli.templates.request_commands import add_request
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.terminal.printing import extract_and_print_warnings
+lazy from hivemind.config import default_data_dir
 
 
 @click.group()
@@ -92,9 +94,6 @@ def _find_leaving_node(session: Session, asked: str) -> tuple[str, str]:
     addresses = {node["id"]: node["address"] for node in fetch_all_rows(session, "/nodes", "nodes")}
     if session.server_is_given:
         return asked, addresses[asked]
-    # Imported lazily, because no other command in this module needs it.
-    import psutil
-
     own = {each.address for found in psutil.net_if_addrs().values() for each in found}
     here = [node_id for node_id, address in addresses.items() if address in own]
     if len(here) == 1:
@@ -114,6 +113,4 @@ def _list_default_data_dirs() -> list[Path]:
 
     These directories still exist after a node has left the cluster.
     """
-    from hivemind.config import default_data_dir
-
     return [Path("/var/lib/hivemind"), default_data_dir()]

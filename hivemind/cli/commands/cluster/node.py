@@ -16,7 +16,9 @@ from hivemind.client import ApiError
 from hivemind.client.address import path_part
 from hivemind.terminal.notes_and_exit_codes import print_note
 from hivemind.terminal.printing import print_in_output_format
+lazy from hivemind.cli.waits.drain_progress import count_replicas_before_drain, wait_until_drained
 lazy from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.terminal.failure_impact import print_failure_impact
 
 _COLUMNS = {
     "ID": "id",
@@ -103,8 +105,6 @@ def _put_into_maintenance(
 
     async def work(client: AsyncRequests, node_id: str) -> Any:
         if wait:
-            from hivemind.cli.waits.drain_progress import count_replicas_before_drain
-
             moved[node_id] = await count_replicas_before_drain(client, node_id)
         answer = await client.post(f"/nodes/{path_part(node_id)}/maintenance", {"enable": True, "drain": drain})
         changed.append(node_id)
@@ -113,8 +113,6 @@ def _put_into_maintenance(
         return answer
 
     def wait_for_all() -> None:
-        from hivemind.cli.waits.drain_progress import wait_until_drained
-
         for node_id in changed if wait else ():
             wait_until_drained(session, node_id, timeout, moved[node_id])
 
@@ -223,7 +221,5 @@ def rm(session: Session, node_id: Sequence[str], force: bool, rotate_keys: bool)
 @pass_session
 def survival(session: Session, node_id: str) -> None:
     """Show what stops if NODE fails, and how to prevent it."""
-    from hivemind.terminal.failure_impact import print_failure_impact
-
     answer = session.ask(lambda client: client.get(f"/nodes/{path_part(node_id)}/survival"))
     print_failure_impact(session.output, answer, is_qualified=True)

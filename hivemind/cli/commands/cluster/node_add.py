@@ -11,6 +11,8 @@ from hivemind.cli.commands.cluster.install_source import InstallSource, find_ins
 from hivemind.cli.connection.session import Session, pass_session
 lazy from hivemind.client import Client
 lazy from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.installation.script import script
+lazy from hivemind.progress.polling import poll_until
 
 _LIFETIME = "1h"
 _JOINS_WITHIN_S = 60.0
@@ -31,8 +33,6 @@ def add(session: Session, destination: str, port: int | None, identity: str | No
 
     The machine must be able to reach the nodes' addresses directly.
     """
-    from hivemind.installation.script import script
-
     if destination.startswith("-"):
         raise click.UsageError(f"expected [USER@]HOST, got {destination!r}")
 
@@ -60,8 +60,6 @@ def add(session: Session, destination: str, port: int | None, identity: str | No
 
 async def _wait_for_join(client: Client, token_id: str) -> str:
     """Wait for a node to join with the token, and return its name."""
-    from hivemind.progress.polling import poll_until
-
     nodes: list[str] = []
 
     async def look() -> bool:

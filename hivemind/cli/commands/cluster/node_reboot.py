@@ -10,6 +10,7 @@ from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.duration_type import DurationType
 from hivemind.terminal.notes_and_exit_codes import ExitCode, print_note
 from hivemind.terminal.printing import print_in_output_format
+lazy from hivemind.cli.waits.reboot_progress import follow_reboot, report_reboot_status
 
 _PATH = "/cluster/reboot"
 
@@ -61,8 +62,6 @@ def reboot(
             return
         for gap in plan["gaps"]:
             print_note(f"warning: {gap}")
-
-    from hivemind.cli.waits.reboot_progress import follow_reboot, report_reboot_status
 
     report_reboot_status(session, follow_reboot(session, until_end=not detach))
 

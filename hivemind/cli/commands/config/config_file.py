@@ -4,6 +4,7 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
+lazy import base64
 
 import click
 
@@ -103,8 +104,6 @@ def update(session: Session, name: str, file: Path | None, approve: int | None, 
 @pass_session
 def cat(session: Session, name: str, version: int | None) -> None:
     """Print the contents of a config file."""
-    import base64
-
     query = {} if version is None else {"version": version}
     answer = session.ask(lambda client: client.get(f"{_PATH}/{path_part(name)}/content", **query))
     content = answer["content"]

@@ -18,6 +18,9 @@ from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.secret_and_config_input import read_file
 from hivemind.cli.specs.short_syntax import parse_key_value
 from hivemind.terminal.printing import print_in_output_format
+lazy from api.compose_syntax.env_file import parse_env_file_for_import
+lazy from api.compose_syntax.errors import ComposeError
+lazy from hivemind.cli.inputs.spec_file import decode_text
 lazy from hivemind.client._async.requests import AsyncRequests
 
 _COLUMNS = {"NAME": "name", "KEY": "key"}
@@ -90,10 +93,6 @@ def read_env_variables(file: Path, *, expand: bool | None = None) -> dict[str, s
 
     `expand` says whether to expand `$NAME` references in values; see `parse_env_file_for_import`.
     """
-    from api.compose_syntax.env_file import parse_env_file_for_import
-    from api.compose_syntax.errors import ComposeError
-    from hivemind.cli.inputs.spec_file import decode_text
-
     try:
         return parse_env_file_for_import(decode_text(read_file(file), file, fault="cannot be read"), expand=expand)
     except ComposeError as error:

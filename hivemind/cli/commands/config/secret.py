@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any
+lazy import re
 
 import click
 
@@ -20,6 +21,7 @@ from hivemind.cli.specs.short_syntax import parse_key_value
 from hivemind.cli.templates.request_commands import add_list_command, add_request, add_versions_command
 from hivemind.client.address import path_part
 from hivemind.terminal.printing import format_yaml, print_in_output_format
+lazy from hivemind.client import ApiError
 lazy from hivemind.client._async.requests import AsyncRequests
 
 _COLUMNS = {
@@ -188,8 +190,6 @@ def _map_secret_names_to_variables(variables: dict[str, str], prefix: str) -> di
 
     Raises click.UsageError for invalid or duplicate names, before anything is stored.
     """
-    import re
-
     names: dict[str, str] = {}
     for variable, value in variables.items():
         name = prefix + variable.lower().strip("_")
@@ -205,8 +205,6 @@ def _map_secret_names_to_variables(variables: dict[str, str], prefix: str) -> di
 
 
 async def _create_or_update_secret(client: AsyncRequests, name: str, variable: str, value: str) -> dict[str, Any]:
-    from hivemind.client import ApiError
-
     try:
         await client.post(f"{_PATH}/create", {"name": name, "value": value})
     except ApiError as error:

@@ -11,10 +11,13 @@ from pathlib import Path
 from typing import Any, NamedTuple, cast
 
 import click
+lazy import trio
 
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.client.error_text import is_missing_file
-lazy from hivemind.client import Client
+lazy from hivemind.cli.commands.containers import tar_stream
+lazy from hivemind.client import ApiError, Client
+lazy from runtime.volumes.thread_streams import BlockingChunkReader, produce_in_thread, rechunk
 
 _IN_CONTAINER = re.compile(r"(?P<container>[\w][\w./-]*):(?P<path>.*)", re.DOTALL)
 _MAX_SYMLINKS = 40
@@ -107,10 +110,6 @@ async def _open_container_tar_stream(
 
     The caller must read the other members in a thread.
     """
-    import trio
-
-    from runtime.volumes.thread_streams import BlockingChunkReader
-
     path = place.path.removesuffix("/.").rstrip("/") or "/"
     if options.follow:
         path = (await _resolve_container_symlinks(client, _ContainerPath(place.container, path), options))[0]
@@ -134,8 +133,6 @@ async def _resolve_container_symlinks(
 
     The entry is None if nothing exists there. Raises ApiError.
     """
-    from hivemind.client import ApiError
-
     path = place.path.removesuffix("/.").rstrip("/") or "/"
     plain = _CopyOptions(False, False, options.container)
     for _ in range(_MAX_SYMLINKS):
@@ -153,10 +150,6 @@ async def _resolve_container_symlinks(
 
 
 async def _copy_from_container(client: Client, source: _ContainerPath, target: str, options: _CopyOptions) -> None:
-    import trio
-
-    from hivemind.cli.commands.containers import tar_stream
-
     if target == "-":
         if sys.stdout.isatty():
             raise click.UsageError("cannot write an archive to a terminal: redirect it, or name a file")
@@ -194,8 +187,6 @@ def _check_non_directory_target(target: str, exists: bool, is_directory: bool) -
 
 
 async def _copy_to_container(client: Client, source: str, target: _ContainerPath, options: _CopyOptions) -> None:
-    from hivemind.cli.commands.containers import tar_stream
-
     if source == "-":
         pieces = iter(lambda: sys.stdin.buffer.read(tar_stream.CHUNK_BYTES), b"")
         folder, _ = await _resolve_container_symlinks(client, target, options)
@@ -211,9 +202,6 @@ async def _copy_to_container(client: Client, source: str, target: _ContainerPath
 async def _upload_tar_to_container(
     client: Client, container: str, folder: str, pieces: Iterator[bytes], options: _CopyOptions
 ) -> None:
-    from hivemind.cli.commands.containers import tar_stream
-    from runtime.volumes.thread_streams import produce_in_thread, rechunk
-
     def produce(write: Callable[[bytes], None]) -> None:
         for piece in rechunk(pieces, tar_stream.CHUNK_BYTES):
             write(piece)
@@ -242,8 +230,6 @@ def _choose_copy_name(path: str, absolute: str) -> str:
 async def _copy_between_containers(
     client: Client, source: _ContainerPath, target: _ContainerPath, options: _CopyOptions
 ) -> None:
-    from hivemind.cli.commands.containers import tar_stream
-
     async with _open_container_tar_stream(client, source, options) as (archive, root):
         folder, name = await _resolve_remote_target(
             client, _choose_copy_name(source.path, source.path), target, root.isdir(), options

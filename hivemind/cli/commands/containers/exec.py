@@ -9,6 +9,7 @@ from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.trailing_command import TrailingCommand
 from hivemind.cli.specs.env_options import apply_env_flags
 from hivemind.cli.templates.logs import container_option
+lazy from hivemind.cli.commands.containers import exec_terminal
 
 
 @click.command("exec", cls=TrailingCommand, short_help="Run a command in a container.")
@@ -51,10 +52,7 @@ def exec_command(
         interactive = terminal = True
     if terminal and not on_terminal:
         raise click.UsageError("--tty needs a terminal as standard input and output")
-    # Imported lazily, because WebSockets are slow to import and only this command needs them.
-    from hivemind.cli.commands.containers.exec_terminal import run
-
-    code = run(
+    code = exec_terminal.run(
         session,
         container_id,
         command,

@@ -10,7 +10,9 @@ lazy import trio
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.client.address import path_part
 from hivemind.system.interruptible import run_interruptible
-lazy from hivemind.client import Client
+lazy from hivemind.client import Client, ClientError
+lazy from hivemind.client.exec import Ended, open_port
+lazy from hivemind.system.exception_groups import first_error
 
 _CHUNK_BYTES = 64 * 1024
 _MAX_PORT = 65535
@@ -76,8 +78,6 @@ async def _require_container(client: Client, name: str) -> None:
 async def _listen_and_forward(
     session: Session, name: str, ports: Sequence[_PortMapping], addresses: Sequence[str]
 ) -> None:
-    import trio
-
     async with trio.open_nursery() as nursery:
         for port in ports:
             for address in addresses:
@@ -94,12 +94,6 @@ async def _listen_and_forward(
 
 async def _forward_connection(session: Session, name: str, port: int, local: trio.SocketStream) -> None:
     """Forward one connection. A failure is printed and closes only this connection."""
-    import trio
-
-    from hivemind.client import ClientError
-    from hivemind.client.exec import Ended, open_port
-    from hivemind.system.exception_groups import first_error
-
     try:
         opened = open_port(
             session.link.servers, session.credentials, name, port, namespace=session.namespace, ca=session.link.ca
@@ -125,8 +119,6 @@ async def _forward_connection(session: Session, name: str, port: int, local: tri
 
 async def _run_ignoring_broken_connection(work: Callable[[], Awaitable[None]]) -> None:
     """Run `work`, ignoring a broken connection. The local program may reset its connection at any time."""
-    import trio
-
     try:
         await work()
     except trio.BrokenResourceError:

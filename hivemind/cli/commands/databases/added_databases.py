@@ -23,6 +23,8 @@ from hivemind.client.address import path_part
 from hivemind.client.errors import ApiError
 from hivemind.terminal.notes_and_exit_codes import print_note
 from hivemind.terminal.printing import print_in_output_format
+lazy from hivemind.cli.inputs.secret_and_config_input import encode_data_field, read_secret_value
+lazy from hivemind.progress.database_passwords import wait_for_password_rollout
 
 _PASSWORD_BYTES = 24
 
@@ -134,9 +136,6 @@ def password(session: Session, name: str, file: Path | None, stack: str | None, 
 
     The server restarts with it, and then its clients. The cluster completes that even if you interrupt the command.
     """
-    from hivemind.cli.inputs.secret_and_config_input import encode_data_field, read_secret_value
-    from hivemind.progress.database_passwords import wait_for_password_rollout
-
     name, stack = name.lower(), resolve_target_stack(session, stack)
     session = session.with_namespace(stack)
     value = secrets.token_hex(_PASSWORD_BYTES).encode() if file is None else read_secret_value(file, keep_newline=False)

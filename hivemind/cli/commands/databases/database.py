@@ -22,6 +22,8 @@ from hivemind.terminal.printing import extract_and_print_warnings, print_in_outp
 from hivemind.terminal.table import escape_control_characters
 lazy from hivemind.client import Client
 lazy from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.progress.app_progress import wait_for_replicas
+lazy from hivemind.progress.polling import poll_until
 
 _COLUMNS = {
     "NAME": "name",
@@ -162,14 +164,11 @@ def _fetch_app(session: Session, name: str) -> Row:
 
 
 def _wait_for_database_start(session: Session, name: str) -> None:
-    from hivemind.progress.app_progress import wait_for_replicas
-
     wait_for_replicas(session, name, _START_TIMEOUT_S)
 
 
 async def _wait_for_database_init(client: Client, name: str) -> None:
     """Wait until the database server has reported its volume. A deploy returns before `initdb` finishes."""
-    from hivemind.progress.polling import poll_until
 
     async def look() -> bool:
         return (await client.get(f"/databases/{path_part(name)}"))["volume"] is not None
@@ -363,8 +362,6 @@ async def _follow_upgrade(client: Client, name: str, upgrade_id: str, warned: se
 
     Raises click.ClickException if another upgrade has replaced it.
     """
-    from hivemind.progress.polling import poll_until
-
     seen: Row = {}
 
     async def look() -> bool:

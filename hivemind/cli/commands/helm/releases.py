@@ -33,6 +33,8 @@ from hivemind.progress.events import print_event
 from hivemind.progress.helm_hook_progress import wait_for_release_hooks
 from hivemind.terminal.notes_and_exit_codes import ExitCode
 from hivemind.terminal.printing import format_yaml, print_in_output_format
+lazy from api.formats.helm.masking import mask_secrets_in_document
+lazy from hivemind.progress.deployment_progress import roll_back_deployment
 
 _COLUMNS = {
     "NAME": "name",
@@ -380,8 +382,6 @@ def _get_hook_events(document: dict[str, Any]) -> str:
 @pass_session
 def diff(session: Session, name: str, chart: str, **options: Any) -> None:
     """Show what upgrading release NAME to CHART would change. Secret values are hidden."""
-    from api.formats.helm.masking import mask_secrets_in_document
-
     keyring = SopsKeyring.from_environment()
     releases = fetch_release(session, name), _render_template(session, name, chart, options, keyring)
     decrypted = [each["value"] for each in make_decrypted_values_field(keyring).get("decrypted", ())]
@@ -522,8 +522,6 @@ def _wait_and_report_release(session: Session, answer: dict[str, Any], options: 
 
 
 def _undo_failed_release(session: Session, answer: dict[str, Any]) -> None:
-    from hivemind.progress.deployment_progress import roll_back_deployment
-
     for change in answer["objects"]:
         if change.get("deployment_id"):
             roll_back_deployment(session, change["deployment_id"])

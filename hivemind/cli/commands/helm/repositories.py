@@ -22,7 +22,9 @@ from hivemind.deploying.errors import InvalidInput
 from hivemind.deploying.helm_charts import make_chart_request_fields, pack_chart, send_helm_request
 from hivemind.terminal.notes_and_exit_codes import ExitCode
 from hivemind.terminal.printing import print_in_output_format
-lazy from api.formats.helm.charts.chart_archive import Chart
+lazy from api.formats.helm.charts.chart_archive import Chart, extract_files, read_archive
+lazy from api.formats.helm.charts.dependencies import find_locked_version, list_missing_dependencies
+lazy from hivemind.client import ApiError
 
 _FOUND = {"NAME": "name", "CHART VERSION": "version", "APP VERSION": "app_version", "DESCRIPTION": "description"}
 
@@ -146,8 +148,6 @@ def _fetch_chart_archive(session: Session, chart: str, options: dict[str, Any]) 
 
 
 def _parse_chart_archive(archive: bytes) -> Chart:
-    from api.formats.helm.charts.chart_archive import read_archive
-
     try:
         return read_archive(archive)
     except ChartError as error:
@@ -219,8 +219,6 @@ def _extract_chart(archive: bytes, target: Path) -> None:
 
     Raises OSError or click.UsageError.
     """
-    from api.formats.helm.charts.chart_archive import extract_files
-
     if target.exists():
         raise click.UsageError(f"{target} already exists")
     for name, content in extract_files(archive).items():
@@ -242,8 +240,6 @@ def lint(
     session: Session, paths: Sequence[str], strict: bool, quiet: bool, with_subcharts: bool, **options: Any
 ) -> None:
     """Check that the charts at PATH (default: .) render. Exits 1 if one does not."""
-    from hivemind.client import ApiError
-
     failed = 0
     values, skips = collect_chart_values(options), options["skip_schema_validation"]
     for path in paths or (".",):
@@ -297,8 +293,6 @@ def dependency() -> None:
 @click.option("--output", "-o", type=click.Choice(["table", "json", "yaml"]), default="table")
 def list_dependencies(path: str, output: str) -> None:
     """List the dependencies of the chart at PATH."""
-    from api.formats.helm.charts.dependencies import list_missing_dependencies
-
     chart = _parse_chart_archive(pack_chart(Path(path)))
     absent = {each["name"] for each in list_missing_dependencies(chart)}
     rows = [
@@ -317,8 +311,6 @@ def list_dependencies(path: str, output: str) -> None:
 @pass_session
 def update_dependencies(session: Session, path: str) -> None:
     """Download the missing dependencies of the chart at PATH to charts/."""
-    from api.formats.helm.charts.dependencies import find_locked_version, list_missing_dependencies
-
     folder = Path(path)
     chart = _parse_chart_archive(pack_chart(folder))
     for each in list_missing_dependencies(chart):

@@ -4,19 +4,21 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any
+lazy import os
 
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.terminal.printing import print_in_output_format
+lazy from hivemind.deploying.build_context import read_build_context
+lazy from hivemind.deploying.image_build import run_build
+lazy from hivemind.progress.events import print_event
 
 
 def _parse_name_value_pairs(
     _context: click.Context, _parameter: click.Parameter, values: Sequence[str]
 ) -> dict[str, str | None]:
     """Parse ``NAME=VALUE`` arguments. A bare NAME takes its value from the environment."""
-    import os
-
     pairs = (value.partition("=") for value in values)
     return {name: value if equals else os.environ.get(name) for name, equals, value in pairs}
 
@@ -74,10 +76,6 @@ def build(
     **options: Any,
 ) -> None:
     """Build an image from the Dockerfile in PATH on a node. All nodes can then run it."""
-    from hivemind.deploying.build_context import read_build_context
-    from hivemind.deploying.image_build import run_build
-    from hivemind.progress.events import print_event
-
     given = None if dockerfile is None else str(dockerfile.absolute())
     wanted = {"args": args, "labels": {name: value or "" for name, value in labels.items()}, **options}
     wanted["platform"] = ",".join(dict.fromkeys(platforms))

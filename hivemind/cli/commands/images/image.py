@@ -4,6 +4,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 import click
+lazy import trio
 
 from hivemind.cli.commands.images.build import build
 from hivemind.cli.commands.images.push import push
@@ -13,8 +14,9 @@ from hivemind.cli.templates.list_view import Row, as_list_command
 from hivemind.cli.templates.request_commands import MULTIPLE_NAMES, run_for_each_name
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.terminal.printing import print_in_output_format
-lazy from hivemind.client import Client
+lazy from hivemind.client import Client, ClientError
 lazy from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.terminal.progress import ProgressBar, show_bar
 
 _COLUMNS = {
     "IMAGE": "image",
@@ -126,10 +128,6 @@ def _format_image_row(row: dict[str, Any]) -> dict[str, Any]:
 @pass_session
 def pull(session: Session, image: str, node: str | None) -> None:
     """Pull an image on the nodes, with the namespace's registry logins."""
-    import trio
-
-    from hivemind.terminal.progress import ProgressBar, show_bar
-
     body = {"image": image, "node": _to_node_filter(node), "namespace": session.namespace or "default"}
     body = {name: value for name, value in body.items() if value is not None}
 
@@ -168,8 +166,6 @@ async def _show_progress_best_effort(follow: Any, client: Client, shown: Any) ->
 
     If the progress cannot be read, the pull continues without it.
     """
-    from hivemind.client import ClientError
-
     try:
         await follow(client, shown)
     except ClientError as error:

@@ -21,9 +21,16 @@ from hivemind.deploying.connection import fetch_all_rows
 from hivemind.terminal.notes_and_exit_codes import print_note
 from hivemind.terminal.printing import print_in_output_format
 from runtime.registry.messages import LOOPBACK_HEADER, TOKEN_USER
-lazy from hivemind.client import Credentials
+lazy from hivemind.cli.commands.images.local_engine import LocalDockerClient
+lazy from hivemind.cli.commands.images.registry_bridge import open_registry_proxy
+lazy from hivemind.client import Credentials, plain
 lazy from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.client.http_connection import HttpConnection
+lazy from hivemind.client.http_messages import list_connection_errors
+lazy from hivemind.client.trust import trusted
+lazy from runtime.engine.errors import EngineError, ImageNotFound, ImagePullFailed
 lazy from runtime.engine.registry_login import RegistryLogin
+lazy from runtime.registry.repository_paths import to_engine_name
 
 _REMOTE_ENGINE_HINT = """
 The engine does not reach this command: it is on another machine, or in a virtual one. Run the command there, or use
@@ -44,8 +51,6 @@ def push(session: Session, image: str, name: str | None) -> None:
         )
     if session.credentials is None:
         raise click.UsageError("log in first: `hivemind login`")
-    from runtime.engine.errors import EngineError, ImageNotFound, ImagePullFailed
-
     try:
         # Podman does not report the digest that it pushed.
         digest = (
@@ -77,9 +82,6 @@ def _find_cluster_image_digest(session: Session, image: str) -> str | None:
 
 def _push_through_engine(session: Session, credentials: Credentials, image: str, name: str) -> str:
     """Push the local `image` to the cluster as `name`, and return its digest. Raises EngineError."""
-    from hivemind.cli.commands.images.local_engine import LocalDockerClient
-    from runtime.registry.repository_paths import to_engine_name
-
     engine = LocalDockerClient()
     image_id = engine.fetch_image_id(image)
     with _open_registry(session, credentials) as login:
@@ -91,8 +93,6 @@ def _push_through_engine(session: Session, credentials: Credentials, image: str,
 @contextmanager
 def _open_registry(session: Session, credentials: Credentials) -> Iterator[RegistryLogin]:
     """Find or start a loopback registry that stores images in the cluster, and yield its credentials."""
-    from runtime.engine.registry_login import RegistryLogin
-
     link = session.link
     server = session.ask(_find_responding_server, anonymous=True) if len(link.servers) > 1 else link.servers[0]
     address = _find_loopback_registry_address(server, credentials, link.ca)
@@ -100,8 +100,6 @@ def _open_registry(session: Session, credentials: Credentials) -> Iterator[Regis
         given = credentials if isinstance(credentials, Basic) else Basic(TOKEN_USER, credentials.token)
         yield RegistryLogin(place=address, username=given.username, password=given.password, source="")
         return
-    from hivemind.cli.commands.images.registry_bridge import open_registry_proxy
-
     with open_registry_proxy(server, credentials, link.ca) as address:
         yield RegistryLogin(place=address, username="", password="", source="")
 
@@ -114,10 +112,7 @@ async def _find_responding_server(client: AsyncRequests) -> str:
 
 def _find_loopback_registry_address(server: str, credentials: Credentials, ca: str | None) -> str:
     """Return the address of the server's loopback registry, or "" unless the server runs on this machine."""
-    from hivemind.client.plain import is_plain
-    from hivemind.client.trust import trusted
-
-    if not is_plain([server], ca):
+    if not plain.is_plain([server], ca):
         return ""
     tls = trusted(ca) if server.startswith("https:") else None
     expected = _fetch_registry_address(server, {"Authorization": credentials.header}, tls)
@@ -128,9 +123,6 @@ def _find_loopback_registry_address(server: str, credentials: Credentials, ca: s
 
 def _fetch_registry_address(server: str, headers: dict[str, str], tls: ssl.SSLContext | None) -> str:
     """Return the loopback address that the registry at `server` reports in a response header, or "" if none."""
-    from hivemind.client.http_connection import HttpConnection
-    from hivemind.client.http_messages import list_connection_errors
-
     try:
         connection = HttpConnection(server, _TIMEOUT_S, tls)
         try:

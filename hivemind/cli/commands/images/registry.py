@@ -12,7 +12,9 @@ from hivemind.cli.templates.list_view import Row, as_list_command
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.terminal.printing import print_in_output_format
+lazy from hivemind.client import ApiError
 lazy from hivemind.client._async.requests import AsyncRequests
+lazy from runtime.engine.registry_login import default_username, is_registry_prefix, normalize_registry_prefix
 
 _PATH = "/security/secrets"
 _COLUMNS = {"HOST": "host", "USERNAME": "username", "SECRET": "name", "UPDATED": "updated_at", "BY": "updated_by"}
@@ -38,8 +40,6 @@ def login(session: Session, host: str, username: str | None, password_stdin: boo
     \b
     hivemind registry login ghcr.io -u ann --password-stdin < token.txt
     """
-    from runtime.engine.registry_login import default_username, is_registry_prefix, normalize_registry_prefix
-
     place = normalize_registry_prefix(host)
     username = username or default_username(place)
     if not is_registry_prefix(place):
@@ -75,8 +75,6 @@ async def _verify_registry_login(client: AsyncRequests, place: str, username: st
 
     Raises ApiError if the registry rejects them. Prints a warning if they cannot be checked.
     """
-    from hivemind.client import ApiError
-
     try:
         await client.post("/images/check-login", {"host": place, "username": username, "password": password})
     except ApiError as error:
@@ -104,8 +102,6 @@ def ls(session: Session) -> list[Row]:
 @pass_session
 def logout(session: Session, host: str) -> None:
     """Delete the login for the registry HOST."""
-    from runtime.engine.registry_login import normalize_registry_prefix
-
     place = normalize_registry_prefix(host)
 
     async def delete(client: AsyncRequests) -> Any:

@@ -7,6 +7,7 @@ import click
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.terminal.notes_and_exit_codes import ExitCode
 from hivemind.terminal.printing import print_in_output_format
+lazy from hivemind.terminal.progress import show_bar
 
 SEVERITIES = ("unknown", "low", "medium", "high", "critical")
 _COLUMNS = {
@@ -35,8 +36,6 @@ def scan(session: Session, image: str, severity: str | None, ignore_unfixed: boo
     Exits 8 if the image violates a security policy or, with --severity or --ignore-unfixed, if any vulnerability is
     shown.
     """
-    from hivemind.terminal.progress import show_bar
-
     body = {"image": image, **({} if session.namespace is None else {"namespace": session.namespace})}
     with show_bar(f"scanning {image}"):
         answer = session.ask(

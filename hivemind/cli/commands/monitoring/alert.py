@@ -18,6 +18,7 @@ from hivemind.progress.diagnosis import describe_alert_with_advice
 from hivemind.progress.root_cause import describe_alert_group, group_alerts_by_root_cause
 from hivemind.terminal.notes_and_exit_codes import ExitCode
 from hivemind.terminal.printing import print_in_output_format
+lazy from hivemind.client import ApiError
 lazy from hivemind.client._async.requests import AsyncRequests
 
 _COLUMNS = {
@@ -93,8 +94,6 @@ def silence(session: Session, alert_id: str, until: str, reason: str) -> None:
 
 
 async def _create_or_update_silence(client: AsyncRequests, name: str, body: Mapping[str, Any]) -> Any:
-    from hivemind.client import ApiError
-
     try:
         return await client.post("/silences", body)
     except ApiError as error:

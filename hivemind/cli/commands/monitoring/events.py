@@ -11,6 +11,10 @@ import click
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.terminal.printing import format_yaml, print_in_output_format
 from hivemind.terminal.table import escape_control_characters
+lazy from api.http.timestamp_parsing import parse_time
+lazy from consensus.encoding.timestamp import format_utc
+lazy from consensus.model.sizes_and_durations import duration_s
+lazy from hivemind.cli.templates.logs import note_if_time_zone_assumed
 lazy from hivemind.client import Client
 lazy from hivemind.client._async.requests import AsyncRequests
 
@@ -78,11 +82,6 @@ def _parse_time_to_rfc3339(text: str | None) -> str | None:
     """Convert a time in any form that `logs` accepts to RFC 3339 in UTC. Raises click.UsageError."""
     if text is None:
         return None
-    from api.http.timestamp_parsing import parse_time
-    from consensus.encoding.timestamp import format_utc
-    from consensus.model.sizes_and_durations import duration_s
-    from hivemind.cli.templates.logs import note_if_time_zone_assumed
-
     note_if_time_zone_assumed(text)
     try:
         return format_utc(time.time() - duration_s(text) if text[-1:] in tuple("smhd") else parse_time(text))

@@ -16,7 +16,9 @@ from hivemind.cli.templates.logs import LogSource, add_log_options, print_merged
 from hivemind.cli.templates.request_commands import MULTIPLE_NAMES, run_for_each_name
 from hivemind.client.address import path_part
 from hivemind.terminal.human_formats import format_size
+lazy from hivemind.client import ApiError
 lazy from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.progress.job_run_progress import get_newest_run_id
 
 _KINDS = {
     "app": "/apps",
@@ -76,8 +78,6 @@ def logs(session: Session, name: Sequence[str], selector: str | None, all_contai
 
 
 async def _find_log_source(client: AsyncRequests, name: str, *, previous: bool) -> LogSource:
-    from hivemind.client import ApiError
-
     try:
         kind, found = await _find_resource_by_name(client, name, ("app", "job", "container"))
     except ApiError as error:
@@ -87,8 +87,6 @@ async def _find_log_source(client: AsyncRequests, name: str, *, previous: bool) 
             raise
         kind = "container" if is_id else "app"
     if kind == "job":
-        from hivemind.progress.job_run_progress import get_newest_run_id
-
         return LogSource(("jobs", name, "runs", get_newest_run_id(found)))
     return LogSource((f"{kind}s", name), name if kind == "container" else "")
 
@@ -135,8 +133,6 @@ def inspect(session: Session, name: Sequence[str], template: str | None, kind: s
 
 async def _find_resource_by_name(client: AsyncRequests, name: str, kinds: Sequence[str]) -> tuple[str, Any]:
     """Return the type and details of the first resource with this name among `kinds`. Raises ApiError."""
-    from hivemind.client import ApiError
-
     for kind in kinds:
         try:
             return kind, await client.get(f"{_KINDS[kind]}/{path_part(name)}")
@@ -182,8 +178,6 @@ async def _fetch_metrics_from_history(client: AsyncRequests) -> dict[str, dict[s
 
     This is the fallback for containers whose live metrics did not arrive in time.
     """
-    from hivemind.client import ApiError
-
     since = f"{time.time() - _NEWEST_S:.0f}"
     try:
         series = (await client.get("/history", by="container", since=since, step="15s"))["series"]

@@ -24,6 +24,11 @@ from hivemind.terminal.notes_and_exit_codes import ExitCode, print_note
 from hivemind.terminal.printing import print_in_output_format
 lazy from hivemind.client import Client, Response
 lazy from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.progress.app_progress import wait_for_replicas
+lazy from hivemind.progress.diagnosis import describe_alert_with_advice
+lazy from hivemind.progress.job_run_progress import wait_for_newest_run
+lazy from hivemind.progress.polling import poll_until
+lazy from hivemind.progress.root_cause import describe_alert_group, group_alerts_by_root_cause
 
 _CONTAINER = re.compile(r".+[.-]\d+(\.[0-9a-f]{10})?")
 _MAX_LISTED_ALERTS = 5
@@ -80,9 +85,6 @@ def _fetch_alerts(session: Session) -> list[dict[str, Any]]:
 
 
 def _print_most_urgent_alerts(alerts: list[dict[str, Any]]) -> None:
-    from hivemind.progress.diagnosis import describe_alert_with_advice
-    from hivemind.progress.root_cause import describe_alert_group, group_alerts_by_root_cause
-
     alerts = sorted(alerts, key=lambda alert: (alert["severity"] != "critical", alert["kind"] not in _ROOT_CAUSES))
     groups = group_alerts_by_root_cause(alerts)
     for group in groups[:_MAX_LISTED_ALERTS]:
@@ -121,13 +123,9 @@ def wait(
     if selector is not None:
         app = fetch_labelled_apps(session, selector)
     if condition == "complete" and app:
-        from hivemind.progress.job_run_progress import wait_for_newest_run
-
         for name in app:
             wait_for_newest_run(session, name, 300.0 if timeout is None else timeout)
     elif app:
-        from hivemind.progress.app_progress import wait_for_replicas
-
         for name in [_resolve_app_name(session, each) for each in app]:
             wait_for_replicas(session, name, 300.0 if timeout is None else timeout)
             click.echo(f"{name} is ready")
@@ -153,9 +151,6 @@ def _resolve_app_name(session: Session, name: str) -> str:
 
 
 def _wait_for_leader_and_ready_nodes(session: Session, nodes: int, timeout: float) -> None:
-    from hivemind.client import Client
-    from hivemind.progress.polling import poll_until
-
     async def ask_health(client: Client) -> Response:
         try:
             return await client.request("GET", "/health")

@@ -11,6 +11,7 @@ from hivemind.cli.inputs.secret_and_config_input import DATA_FILE
 from hivemind.cli.templates.request_commands import MULTIPLE_NAMES, add_list_command, add_request, run_for_each_name
 from hivemind.client.address import path_part
 from hivemind.terminal.printing import print_in_output_format
+lazy from hivemind.cli.commands.network.certificate_files import describe_certificate, read_as_unencrypted_pem
 lazy from hivemind.client._async.requests import AsyncRequests
 
 _COLUMNS = {
@@ -55,8 +56,6 @@ def info(session: Session, name: Sequence[str], pem: bool) -> None:
         chain = answer.pop("chain")
         if not chain:
             return answer
-        from hivemind.cli.commands.network.certificate_files import describe_certificate
-
         return {**_FIRST, **answer, **describe_certificate(chain)}
 
     if not pem:
@@ -70,9 +69,6 @@ def info(session: Session, name: Sequence[str], pem: bool) -> None:
 
 
 def _read_certificate_files(certificate: Path, key: Path | None) -> dict[str, Any]:
-    # Imported lazily, because cryptography takes a tenth of a second to import.
-    from hivemind.cli.commands.network.certificate_files import read_as_unencrypted_pem
-
     files = {"certificate": certificate} if key is None else {"certificate": certificate, "key": key}
     return {name: read_as_unencrypted_pem(file) for name, file in files.items()}
 

@@ -15,6 +15,12 @@ from hivemind.cli.templates.request_commands import add_list_command, add_reques
 from hivemind.client.address import path_part
 from hivemind.client.errors import ApiError
 from hivemind.terminal.notes_and_exit_codes import print_note
+lazy from consensus.model.http_route import normalize_domain_to_ascii, selector_matches_route
+lazy from hivemind.cli.commands.apps.update import update_app_and_wait
+lazy from hivemind.cli.commands.network.home_page import print_home_page_http_status
+lazy from hivemind.cli.commands.stacks.settings import fetch_stack_settings, submit_stack_settings_change
+lazy from hivemind.cli.inputs.secret_and_config_input import read_file
+lazy from hivemind.cli.specs.route_syntax import apply_domain_flags
 lazy from hivemind.client import Client
 
 _COLUMNS = {
@@ -68,10 +74,6 @@ def add(
 
     Example: hivemind domain add www.example.com=80 web -n shop --save
     """
-    # Imported lazily, because the flags of `app update` are slow to import.
-    from hivemind.cli.commands.apps.update import update_app_and_wait
-    from hivemind.cli.specs.route_syntax import apply_domain_flags
-
     spec = session.run(lambda client: client.app_spec(app))
     before = spec.get("routes") or []
     stack = find_owning_stack(spec)
@@ -82,14 +84,10 @@ def add(
     if groups:
         new["login"] = {"groups": list(groups)}
     if save and stack:
-        from hivemind.cli.commands.stacks.settings import submit_stack_settings_change
-
         submit_stack_settings_change(
             session, stack, {"services": {spec["name"]: {"routes": [new]}}}, detach=detach, timeout=timeout
         )
         if not detach:
-            from hivemind.cli.commands.network.home_page import print_home_page_http_status
-
             print_home_page_http_status(session, stack, spec["name"], new)
         return
     place = new["domain"], new.get("path", "/")
@@ -108,8 +106,6 @@ def _fetch_routes_of_removed_services(session: Session, stack: str) -> list[dict
     Reusing them lets a domain keep its options when it moves to another service. The port is dropped, because the new
     service may use another.
     """
-    from hivemind.cli.commands.stacks.settings import fetch_stack_settings
-
     routes = (row["route"] for row in fetch_stack_settings(session, stack)["routes"] if row["unused"])
     return [{key: value for key, value in each.items() if key != "port"} for each in routes]
 
@@ -128,10 +124,6 @@ def rm(session: Session, route: str, app: str | None, detach: bool, timeout: flo
 
     Example: hivemind domain rm www.example.com
     """
-    from consensus.model.http_route import selector_matches_route
-    from hivemind.cli.commands.apps.update import update_app_and_wait
-    from hivemind.cli.commands.stacks.settings import submit_stack_settings_change
-
     route = route.removeprefix("https://").removeprefix("http://")
     for stack, name in _find_services_with_route(session, route, app):
         if stack is not None:
@@ -154,9 +146,6 @@ async def _fetch_app_spec(name: str, client: Client) -> dict[str, Any]:
 
 def _find_services_with_route(session: Session, route: str, app: str | None) -> list[tuple[str | None, str]]:
     """Return (stack, service) for each service that has the route, or (None, app) for an app outside a stack."""
-    from consensus.model.http_route import normalize_domain_to_ascii, selector_matches_route
-    from hivemind.cli.commands.stacks.settings import fetch_stack_settings
-
     try:
         if app is not None:
             names = [app]
@@ -192,8 +181,6 @@ def _find_services_with_route(session: Session, route: str, app: str | None) -> 
 
 
 def _read_html_page(file: Path) -> str:
-    from hivemind.cli.inputs.secret_and_config_input import read_file
-
     data = read_file(file)
     try:
         text = data.decode("utf-16" if data.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) else "utf-8-sig")

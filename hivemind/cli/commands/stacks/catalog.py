@@ -26,6 +26,9 @@ from hivemind.progress.deploy_changes import show_changes
 from hivemind.terminal.notes_and_exit_codes import print_note, suppress_repeated_warnings, warn
 from hivemind.terminal.printing import extract_and_print_warnings, print_in_output_format
 from hivemind.terminal.table import escape_control_characters
+lazy from api.stacks.catalog.logo_files import embed_logos
+lazy from api.stacks.catalog.template_files import read_templates
+lazy from hivemind.client import ApiError
 
 _REQUEST_TIMEOUT_S = 660.0
 """The request timeout. Any request may first have to fetch a repository, for which nodes allow git ten minutes."""
@@ -172,9 +175,6 @@ def upgrade(
 
 
 def _read_template_folder(path: Path, *, with_logos: bool = False) -> dict[str, str]:
-    from api.stacks.catalog.logo_files import embed_logos
-    from api.stacks.catalog.template_files import read_templates
-
     try:
         files = read_templates(path)
         return embed_logos(path, files) if with_logos else files
@@ -390,8 +390,6 @@ def add(session: Session, name: str, place: str | None, branch: str | None, repo
 @pass_session
 def update(session: Session, names: Sequence[str]) -> None:
     """Update sources (default: all repositories) to their newest commits. Stacks do not change."""
-    from hivemind.client import ApiError
-
     has_failed = False
     for name in names or [
         each["name"] for each in _fetch_catalog_rows(session, "/catalog/sources", "sources") if each["url"]

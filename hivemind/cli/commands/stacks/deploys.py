@@ -29,6 +29,16 @@ from hivemind.progress.deploy_changes import show_changes
 from hivemind.progress.events import print_event
 from hivemind.terminal.notes_and_exit_codes import print_note, warn
 from hivemind.terminal.printing import print_in_output_format
+lazy from hivemind.progress.build_steps import collapse_build_output
+lazy from hivemind.progress.replication_progress import list_volumes_to_await_replication, wait_for_replication
+lazy from hivemind.progress.stack_progress import (
+    exit_if_deploy_unsuccessful,
+    follow_deploy,
+    print_result_and_require_success,
+    print_stack_urls,
+    wait_for_submitted_deploy,
+)
+lazy from hivemind.terminal.status_lines import can_stderr_redraw_lines
 
 _SHORT_HASH = 10
 _MAX_LISTED_CHANGES = 4
@@ -103,9 +113,6 @@ def report_build_progress() -> AbstractContextManager[Report]:
     """Return a context with the `Report` for a deploy of local files. At a terminal, its build output collapses."""
     if not sys.stderr.isatty():
         return nullcontext(print_event)
-    # Imported lazily: it is slow to import, and most stack commands do not wait.
-    from hivemind.progress.build_steps import collapse_build_output
-
     return collapse_build_output()
 
 
@@ -120,10 +127,6 @@ def await_deploy_if_requested(session: Session, submission: SubmittedDeploy, mod
             command = f"hivemind stack wait {submission.stack} --deploy {submission.number}"
             print_note(f"Submitted deploy {submission.number}. `{command}` waits for its result.")
         return submission.merge_deferred_changes() if session.output == "table" else submission.response
-    # Imported lazily: these are slow to import, and most stack commands do not wait.
-    from hivemind.progress.replication_progress import list_volumes_to_await_replication, wait_for_replication
-    from hivemind.progress.stack_progress import exit_if_deploy_unsuccessful, wait_for_submitted_deploy
-
     with exit_if_deploy_unsuccessful():
         deploy = wait_for_submitted_deploy(session, submission, math.inf if mode.timeout_s is None else mode.timeout_s)
     response = submission.merge_deferred_changes()
@@ -137,13 +140,9 @@ def await_deploy_if_requested(session: Session, submission: SubmittedDeploy, mod
 
 def show_deploy_changes(session: Session, response: Response, mode: DeployMode) -> None:
     """Print the changes of a deploy, unless the status lines at a terminal have already shown them."""
-    if mode.watched and response.get("deploy") is not None and session.output == "table" and sys.stdout.isatty():
-        # Imported lazily: it is slow to import, and most stack commands do not wait.
-        from hivemind.terminal.status_lines import can_stderr_redraw_lines
-
-        if can_stderr_redraw_lines():
-            return
-    show_changes(session, response)
+    is_watched = mode.watched and response.get("deploy") is not None
+    if not (is_watched and session.output == "table" and sys.stdout.isatty() and can_stderr_redraw_lines()):
+        show_changes(session, response)
 
 
 def describe_unsuccessful_last_deploy(stack: Mapping[str, Any]) -> str | None:
@@ -195,13 +194,6 @@ def wait(session: Session, name: str | None, number: int | None, timeout: float)
 
     NAME defaults to the current compose project.
     """
-    from hivemind.progress.stack_progress import (
-        exit_if_deploy_unsuccessful,
-        follow_deploy,
-        print_result_and_require_success,
-        print_stack_urls,
-    )
-
     name = resolve_stack_name(name or session.flagged_namespace or ".")
     if not number:
         wait_for_build(session, name, timeout)
@@ -225,12 +217,6 @@ def cancel(session: Session, name: str | None, number: int | None, detach: bool,
     A first deploy, or one with --detach but without --atomic, is not rolled back. NAME defaults to the current compose
     project.
     """
-    from hivemind.progress.stack_progress import (
-        exit_if_deploy_unsuccessful,
-        follow_deploy,
-        print_result_and_require_success,
-    )
-
     name = resolve_stack_name(name or session.flagged_namespace or ".")
     if not number and (build := fetch_newest_build(session, name)) is not None and not build["is_final"]:
         raise click.ClickException(

@@ -9,6 +9,10 @@ from hivemind.deploying.compose_files import resolve_stack_name
 from hivemind.deploying.generated_project import generate_compose_project
 from hivemind.deploying.stack_inputs import fetch_stack_variables
 from hivemind.terminal.notes_and_exit_codes import print_note, warn
+lazy from api.formats.compose.loader.built_images import is_php_site
+lazy from api.formats.compose.loader.loading import find_compose_files
+lazy from api.formats.detection.recipe import choose_dockerignore
+lazy from api.formats.text_files import decode_file
 
 
 @click.command()
@@ -20,11 +24,6 @@ def dockerfile(session: Session, name: str | None, save: bool) -> None:
 
     It has the cluster's base images, and follows the build settings and variables of the stack NAME.
     """
-    from api.formats.compose.loader.built_images import is_php_site
-    from api.formats.compose.loader.loading import find_compose_files
-    from api.formats.detection.recipe import choose_dockerignore
-    from api.formats.text_files import decode_file
-
     stack = resolve_stack_name(name or session.flagged_namespace or ".")
     inputs = fetch_stack_variables(session, stack)
     generated = generate_compose_project(stack, Path.cwd(), Path.read_bytes, inputs, {})

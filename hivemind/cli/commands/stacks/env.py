@@ -17,6 +17,17 @@ from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.templates.list_view import Row, as_list_command
 from hivemind.terminal.notes_and_exit_codes import warn
+lazy from api.compose_syntax.env_file import parse_standalone_env_file
+lazy from api.compose_syntax.errors import ComposeError
+lazy from api.formats.text_files import decode_file
+lazy from consensus.encoding.expansion_limits import TooLarge
+lazy from consensus.model.credential_detection import is_probably_secret
+lazy from consensus.model.database_variables import DATABASE_PREFIX, FALLBACK_PREFIX, expand_variable_references
+lazy from consensus.model.secret_references import MIN_SECRET_LENGTH
+lazy from hivemind.cli.inputs.secret_and_config_input import read_file, read_secret_value
+lazy from hivemind.client import ApiError
+lazy from hivemind.deploying.stack_inputs import fetch_stack_variables
+lazy from hivemind.system.secret_files import BadSecretFile, decode_secret
 
 _COLUMNS = {"NAME": "name", "SERVICE": "service", "VALUE": "value", "SOURCE": "source", "NOTE": "note"}
 _TARGET = (
@@ -94,9 +105,6 @@ def _change_variables(
 
 def _warn_of_likely_secrets(session: Session, stack: str, service: str | None, variables: Mapping[str, Any]) -> None:
     """Warn about values that look like secrets but will be stored as plain text, unless the user passed --no-secret."""
-    from consensus.model.credential_detection import is_probably_secret
-    from hivemind.client import ApiError
-
     names = [
         name
         for name, change in variables.items()
@@ -177,9 +185,6 @@ def set_variables(
 
 
 def _read_secret_value() -> str:
-    from hivemind.cli.inputs.secret_and_config_input import read_secret_value
-    from hivemind.system.secret_files import BadSecretFile, decode_secret
-
     try:
         text = decode_secret(read_secret_value(None, keep_newline=True), "standard input")
     except BadSecretFile as error:
@@ -207,15 +212,6 @@ def import_variables(session: Session, file: Path, secret: bool | None, **option
 
     Values may name the variables of added databases, as with `env set --expand`.
     """
-    from api.compose_syntax.env_file import parse_standalone_env_file
-    from api.compose_syntax.errors import ComposeError
-    from api.formats.text_files import decode_file
-    from consensus.encoding.expansion_limits import TooLarge
-    from consensus.model.database_variables import DATABASE_PREFIX, FALLBACK_PREFIX, expand_variable_references
-    from consensus.model.secret_references import MIN_SECRET_LENGTH
-    from hivemind.cli.inputs.secret_and_config_input import read_file
-    from hivemind.deploying.stack_inputs import fetch_stack_variables
-
     try:
         content = decode_file(read_file(file))
         known = (

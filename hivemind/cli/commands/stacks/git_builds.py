@@ -9,6 +9,7 @@ from hivemind.client.address import path_part
 from hivemind.client.errors import ApiError
 from hivemind.terminal.notes_and_exit_codes import print_note
 lazy from hivemind.client import Client
+lazy from hivemind.progress.polling import poll_until
 
 Entry = dict[str, Any]
 
@@ -31,8 +32,6 @@ def fetch_newest_build(session: Session, stack: str) -> Entry | None:
 
 def wait_for_build(session: Session, stack: str, timeout_s: float) -> None:
     """Wait until no build is in progress. Raises click.ClickException if the newest one has led to no deploy."""
-    from hivemind.progress.polling import poll_until
-
     build = fetch_newest_build(session, stack)
 
     async def wait(client: Client) -> None:

@@ -4,6 +4,7 @@ from typing import Any
 
 import click
 from msgspec.structs import replace
+lazy import msgspec
 
 from hivemind.cli.commands.access.tenant import add_quota_options, make_quota_fields
 from hivemind.cli.connection.session import Session, pass_session
@@ -15,6 +16,7 @@ from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.terminal.notes_and_exit_codes import print_note
 from hivemind.terminal.printing import print_in_output_format
+lazy from consensus.model.preview import DEFAULT_QUOTAS
 
 _COLUMNS = {
     "NUMBER": "number",
@@ -73,11 +75,6 @@ def enable(session: Session, name: str, **options: Any) -> None:
 
 def _apply_preview_flags(before: dict[str, Any], options: dict[str, Any]) -> dict[str, Any]:
     """Return the preview settings `before` with the given options applied. An empty string removes a setting."""
-    # Imported lazily, so that other commands do not load the model.
-    import msgspec
-
-    from consensus.model.preview import DEFAULT_QUOTAS
-
     plain = ("domain", "app", "limit", "lifetime", "forks", "isolated", "variables_secret")
     wanted = {**before, **pick_given_options(options, plain), "variables": dict(get_mapping_field(before, "variables"))}
     wanted |= {field: list(filter(None, options[field])) for field in ("files", "profiles") if options[field]}

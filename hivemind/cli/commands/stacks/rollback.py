@@ -18,6 +18,7 @@ from hivemind.deploying.compose_files import resolve_stack_name
 from hivemind.deploying.submission import DeployMode, SubmittedDeploy
 from hivemind.terminal.notes_and_exit_codes import print_note, warn
 from hivemind.terminal.printing import print_in_output_format
+lazy from hivemind.cli.commands.apps.update import roll_back_app
 
 
 @click.command()
@@ -69,9 +70,6 @@ def rollback(
         flag = "--dry-run" if dry_run else "--keep-secrets"
         raise click.UsageError(f"{flag} is for stacks, but {name!r} is an app; add --stack for a stack of that name")
     else:
-        # Imported lazily, because the flags of `app update` are slow to import.
-        from hivemind.cli.commands.apps.update import roll_back_app
-
         roll_back_app(session, name, to, detach=detach, timeout_s=timeout)
 
 

@@ -18,6 +18,12 @@ from hivemind.client.address import path_part
 from hivemind.client.error_text import is_unknown_path
 from hivemind.deploying.compose_files import find_default_compose_files, resolve_stack_name
 from hivemind.terminal.notes_and_exit_codes import print_note, warn
+lazy from hivemind.cli.commands.apps.run_once import run_one_off_container
+lazy from hivemind.deploying.folder_conflict_choices import FolderConflictChoices, make_deploy_command_line
+lazy from hivemind.deploying.one_off_container import prepare_one_off_container
+lazy from hivemind.deploying.project_files import read_project
+lazy from hivemind.progress.deploy_changes import wait_for_app_change
+lazy from hivemind.progress.events import print_event
 
 _FILE = click.Path(path_type=Path)
 _PATHS = {"secret": "/security/secrets", "config-file": "/config-files"}
@@ -84,12 +90,6 @@ def compose_run(
     The container uses the project's current files or, without files, the deployed service's settings. Its dependencies
     are started or updated first; the deployed service does not change.
     """
-    from hivemind.deploying.folder_conflict_choices import FolderConflictChoices, make_deploy_command_line
-    from hivemind.deploying.one_off_container import prepare_one_off_container
-    from hivemind.deploying.project_files import read_project
-    from hivemind.progress.deploy_changes import wait_for_app_change
-    from hivemind.progress.events import print_event
-
     flags, name = RunFlags(**options), session.flagged_namespace
     flags.make_one_off_spec({})  # Validate the flags before anything is built or started.
     interactive = flags.interactive or flags.has_terminal or _has_pending_stdin()
@@ -175,8 +175,6 @@ def _run_one_off_app(
     image_defaults: tuple[Sequence[str], Sequence[str]] = ((), ()),
 ) -> int:
     """Run the one-off app, and return its exit code. `image_defaults` is the entrypoint and command of its image."""
-    from hivemind.cli.commands.apps.run_once import run_one_off_container
-
     body = {**app, "namespace": session.namespace}
     if flags.detach:
         session.ask(lambda client: client.post("/deploy", {**body, "restart": {"policy": "no"}}))
@@ -201,8 +199,8 @@ def _has_pending_stdin() -> bool:
         descriptor = sys.stdin.fileno()
         if sys.platform == "win32" or os.isatty(descriptor):
             return os.fstat(descriptor).st_size > 0
-        import fcntl
-        import termios
+        import fcntl  # noqa: PLC0415 (Windows has none)
+        import termios  # noqa: PLC0415
 
         return any(fcntl.ioctl(descriptor, termios.FIONREAD, bytes(4)))
     except OSError, ValueError:

@@ -13,6 +13,8 @@ from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.specs.env_options import apply_env_flags
 from hivemind.cli.specs.mount_syntax import parse_mounts
 from hivemind.cli.specs.short_syntax import parse_key_value, parse_ports
+lazy from consensus.model.workload import WorkloadSpec
+lazy from hivemind.cli.commands.apps.run_once import make_unique_name
 
 _EXCLUDED_FIELDS = {"init_containers", "labels", "name", "sidecars"}
 _MOUNTS = ("volumes", "binds", "scratch", "anonymous_volumes")
@@ -83,9 +85,6 @@ class RunFlags(Struct, frozen=True, kw_only=True):
 
     def make_one_off_spec(self, spec: Mapping[str, Any]) -> dict[str, Any]:
         """Return the request body for a one-off app based on the service's `spec`. Raises click.UsageError."""
-        from consensus.model.workload import WorkloadSpec
-        from hivemind.cli.commands.apps.run_once import make_unique_name
-
         if self.service_ports and self.publish:
             raise click.UsageError("--service-ports and --publish are mutually exclusive")
         kept = {*WorkloadSpec.__struct_fields__} - _EXCLUDED_FIELDS

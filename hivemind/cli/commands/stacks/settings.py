@@ -12,6 +12,7 @@ from hivemind.client.errors import ApiError
 from hivemind.deploying.compose_files import has_project_in_working_dir, resolve_stack_name
 from hivemind.deploying.submission import DeployMode, SubmittedDeploy
 from hivemind.terminal.notes_and_exit_codes import print_note, warn
+lazy from hivemind.progress.stack_progress import exit_if_deploy_unsuccessful, follow_deploy
 
 STACK_OPTION = click.option(
     "--stack", metavar="NAME", help="Stack (default: --namespace, or the current compose project)."
@@ -64,8 +65,6 @@ def submit_stack_settings_change(
 
 def _wait_for_deploy_in_progress(session: Session, stack: str, timeout_s: float) -> bool:
     """Wait for the stack's deploy in progress, if any. Return whether there was one."""
-    from hivemind.progress.stack_progress import exit_if_deploy_unsuccessful, follow_deploy
-
     try:
         deploy = session.ask(lambda client: client.get(f"/stacks/{path_part(stack)}")).get("last_deploy")
     except ApiError as error:

@@ -7,6 +7,7 @@ from typing import Any
 
 import click
 from msgspec.structs import replace
+lazy import msgspec
 
 from hivemind.cli.commands.apps.job import print_stack_jobs
 from hivemind.cli.commands.backups.clones import clone
@@ -51,8 +52,13 @@ from hivemind.terminal.control_escaping import escape_control_sequences
 from hivemind.terminal.failure_impact import print_failure_impact
 from hivemind.terminal.notes_and_exit_codes import print_note, warn
 from hivemind.terminal.printing import extract_and_print_warnings, format_status, print_in_output_format
+lazy from api.formats.compose.files import ComposeFiles
 lazy from api.formats.compose.loader.loading import Project
+lazy from api.formats.compose.loader.source_files import write
+lazy from hivemind.cli.waits.run_logs import print_run_or_history_log
 lazy from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.deploying import service_selection as stack_services
+lazy from hivemind.progress.diagnosis import explain_non_serving_containers
 
 _COLUMNS = {
     "NAME": "name",
@@ -122,8 +128,6 @@ def _print_additional_service_failure(
 
     The output is the failure reason and the last log lines of one of the service's containers.
     """
-    from hivemind.progress.diagnosis import explain_non_serving_containers
-
     covered = () if cause is None else (cause.service, *cause.also_failed)
     failed = [each["name"] for each in row["services"] if each["status"] == "failed" and each["name"] not in covered]
     if failed:
@@ -243,8 +247,6 @@ def deploy(
     if git.has_git_options(source_options) and not is_build:
         git.deploy_from_repository(session, name, files, profiles, source_options, detach=detach)
         return
-    from hivemind.deploying import service_selection as stack_services
-
     if pull == "never":
         warn("--pull never is ignored: nodes pull the images that they lack, unless a service has `pull_policy: never`")
     application = BuildWithoutComposeOptions(
@@ -475,11 +477,6 @@ def info(session: Session, name: str | None) -> None:
 @pass_session
 def export(session: Session, name: str, directory: Path | None) -> None:
     """Show the compose file of a stack's last deploy, with the stack's settings."""
-    import msgspec
-
-    from api.formats.compose.files import ComposeFiles
-    from api.formats.compose.loader.source_files import write
-
     path = f"/stacks/{path_part(name)}/file"
     found = send_with_optional_param(lambda **flag: session.ask(lambda client: client.get(path, **flag)), "settings")
     if directory is not None:
@@ -534,8 +531,6 @@ def logs(session: Session, name: str | None, service: Sequence[str], entry: str 
     name = resolve_stack_name(name or session.flagged_namespace or ".")
     own = replace(session, namespace=name)
     if entry is not None:
-        from hivemind.cli.waits.run_logs import print_run_or_history_log
-
         if service:
             raise click.UsageError("give either SERVICE or --entry")
         print_run_or_history_log(

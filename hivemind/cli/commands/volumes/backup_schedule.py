@@ -21,7 +21,12 @@ from hivemind.deploying.connection import fetch_all_rows
 from hivemind.system.secret_files import read_secret_file
 from hivemind.terminal.notes_and_exit_codes import warn
 from hivemind.terminal.printing import extract_and_print_warnings, print_in_output_format
+lazy from hivemind.cli.commands.volumes.files import download_backup
+lazy from hivemind.client import ApiError
 lazy from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.progress.polling import poll_until
+lazy from runtime.volumes.backups.dump_format import verify_dump_and_get_size
+lazy from runtime.volumes.backups.naming_and_retention import parse_backup_name
 
 _COLUMNS = {
     "NAME": "name",
@@ -222,8 +227,6 @@ async def _start_backup(client: AsyncRequests, path: str) -> Any:
 
     The initial backup starts automatically, and the conflict with it must not fail a user's script.
     """
-    from hivemind.client import ApiError
-    from hivemind.progress.polling import poll_until
 
     async def is_past_first() -> bool:
         schedule = await client.get(path)
@@ -261,8 +264,6 @@ async def _wait_for_run_result(client: AsyncRequests, path: str, field: str, num
 
     Raises ClickException if the run failed.
     """
-    from hivemind.progress.polling import poll_until
-
     result: dict[str, Any] = {}
 
     async def look() -> bool:
@@ -294,10 +295,6 @@ def backups(session: Session, name: str, node: str | None) -> None:
 @pass_session
 def download(session: Session, name: str, file: Path, backup: str | None, node: str | None) -> None:
     """Download a stored backup to FILE, compressed and unencrypted."""
-    from hivemind.cli.commands.volumes.files import download_backup
-    from runtime.volumes.backups.dump_format import verify_dump_and_get_size
-    from runtime.volumes.backups.naming_and_retention import parse_backup_name
-
     if backup is None:
         rows = fetch_all_rows(session, f"/backup-schedules/{path_part(name)}/backups", "backups", node=node)
         if not rows:

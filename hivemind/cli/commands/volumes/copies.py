@@ -16,6 +16,8 @@ from hivemind.terminal.notes_and_exit_codes import ExitCode, exit_with_note_on_c
 from hivemind.terminal.printing import extract_and_print_warnings, print_in_output_format
 lazy from hivemind.client import Client
 lazy from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.progress.polling import poll_until
+lazy from hivemind.progress.replication_progress import wait_for_replication
 
 add_replication_options = combine_options(
     (
@@ -56,8 +58,6 @@ def update(session: Session, name: str, detach: bool, **options: Any) -> None:
     answer, namespace = session.ask(lambda client: run_with_namespace_guard(client, path, lambda: change(client)))
     answer = extract_and_print_warnings(session.output, answer)
     if not detach and (body.get("pooled") or body.get("copies", 1) > 1):
-        from hivemind.progress.replication_progress import wait_for_replication
-
         wait_for_replication(session if namespace is None else session.with_namespace(namespace), [name])
     print_in_output_format(session.output, answer)
 
@@ -119,8 +119,6 @@ async def _wait_for_promotion(client: Client, path: str, former: str, timeout_s:
 
     Returns None after `timeout_s`.
     """
-    from hivemind.progress.polling import poll_until
-
     result: Row | None = None
 
     async def look() -> bool:

@@ -15,6 +15,7 @@ from hivemind.cli.waits.waiting_operations import run_request_showing_blockers
 from hivemind.client.address import path_part
 from hivemind.terminal.notes_and_exit_codes import warn
 from hivemind.terminal.printing import print_in_output_format
+lazy from hivemind.cli.commands.volumes.files import download_backup
 lazy from hivemind.client._async.requests import AsyncRequests
 
 _COLUMNS = {
@@ -56,8 +57,6 @@ add_ignored_yes_option(kept.commands["delete"])
 @pass_session
 def backup(session: Session, id: str, file: Path, compression: str, passphrase: bytes | None) -> None:
     """Back up a kept copy to FILE, a compressed tar archive."""
-    from hivemind.cli.commands.volumes.files import download_backup
-
     size = session.run(
         lambda client: download_backup(client.backup_kept_copy(id, compression=compression), file, passphrase)
     )
@@ -103,8 +102,6 @@ def files(session: Session, id: str, directory: str | None) -> list[Row]:
 @pass_session
 def fetch(session: Session, id: str, file: Path, path: str | None) -> None:
     """Download the missing and modified files to FILE, a .tar.gz archive."""
-    from hivemind.cli.commands.volumes.files import download_backup
-
     size = session.run(lambda client: download_backup(client.fetch_kept_files(id, under=path), file, None))
     click.echo(f"{file}: {size} bytes")
 

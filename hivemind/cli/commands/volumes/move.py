@@ -3,6 +3,7 @@
 from typing import Any
 
 import click
+lazy import trio
 
 from hivemind.cli.commands.volumes.requests import post_with_long_timeout
 from hivemind.cli.connection.session import Session, pass_session
@@ -13,6 +14,7 @@ from hivemind.terminal.notes_and_exit_codes import print_note
 from hivemind.terminal.printing import extract_and_print_warnings, print_in_output_format
 lazy from hivemind.client import Client
 lazy from hivemind.client._async.requests import AsyncRequests
+lazy from hivemind.progress.polling import poll_until
 
 _FIRST_POLL_DELAY_S = 0.3
 
@@ -58,8 +60,6 @@ async def _is_in_storage_pool(client: AsyncRequests, path: str) -> bool:
 
 
 async def _move_with_progress(client: Client, path: str, node: str) -> Any:
-    import trio
-
     answer, refusal = None, None
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_print_move_steps, client, path)
@@ -75,10 +75,6 @@ async def _move_with_progress(client: Client, path: str, node: str) -> Any:
 
 async def _print_move_steps(client: Client, path: str) -> None:
     """Print each step of the volume's move."""
-    import trio
-
-    from hivemind.progress.polling import poll_until
-
     shown = ""
 
     async def look() -> bool:

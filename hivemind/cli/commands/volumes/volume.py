@@ -33,6 +33,7 @@ from hivemind.system.secret_files import list_passphrase_candidates
 from hivemind.terminal.human_formats import format_size
 from hivemind.terminal.notes_and_exit_codes import warn
 from hivemind.terminal.printing import extract_and_print_warnings, print_in_output_format
+lazy from hivemind.cli.commands.volumes.files import download_backup, restore_volume_from_file
 lazy from hivemind.client import Client
 lazy from hivemind.client._async.requests import AsyncRequests
 
@@ -254,8 +255,6 @@ add_request(volume, "usage", "GET", "/volumes/{name}/usage", "Show a volume's di
 @pass_session
 def backup(session: Session, name: str, file: Path, compression: str, passphrase: bytes | None) -> None:
     """Back up a volume to FILE, a compressed tar archive."""
-    from hivemind.cli.commands.volumes.files import download_backup
-
     size = session.run(
         lambda client: download_backup(client.backup_volume(name, compression=compression), file, passphrase)
     )
@@ -278,8 +277,6 @@ def restore(
 
     If the volume's node is down, the backup is restored on another node, and the old data becomes a kept copy.
     """
-    from hivemind.cli.commands.volumes.files import restore_volume_from_file
-
     age = f"{file} was written {format_duration(max(1.0, time.time() - file.stat().st_mtime))} ago."
 
     async def send(client: Client) -> Any:

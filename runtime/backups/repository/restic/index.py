@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
+lazy import sqlite3
 
 import msgspec
 import trio
@@ -67,8 +68,6 @@ CREATE TABLE seen (digest BLOB PRIMARY KEY, id TEXT) WITHOUT ROWID;
 
 async def run_index_call_in_thread[T](function: Callable[..., T], *arguments: object) -> T:
     """Run a function that uses an index in a worker thread. SQLite errors are raised as StoreError."""
-    import sqlite3
-
     try:
         return await trio.to_thread.run_sync(function, *arguments)
     except sqlite3.Error as error:
@@ -170,8 +169,6 @@ class BlobIndex:
     """
 
     def __init__(self, scratch: Path | None) -> None:
-        import sqlite3
-
         self.packs: dict[str, Pack] = {}
         self.saved_files: set[str] = set()
         self._numbered: dict[int, Pack] = {}

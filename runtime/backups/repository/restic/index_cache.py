@@ -13,6 +13,7 @@ import secrets
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
+lazy import sqlite3
 
 import structlog
 
@@ -27,8 +28,6 @@ _UNFINISHED = ".unfinished"
 
 def load(cache: Path, identity: bytes, attach: Callable[[str], object]) -> bool:
     """Pass the URI of an intact saved index to `attach`, and return whether that succeeded."""
-    import sqlite3
-
     try:
         finished = (each for each in list_folder(cache / FOLDER) if each.suffix != _UNFINISHED)
         for path, checksum in read_entries(finished, partial(_compute_checksum, identity)):
@@ -42,8 +41,6 @@ def load(cache: Path, identity: bytes, attach: Callable[[str], object]) -> bool:
 
 def save(cache: Path, identity: bytes, write: Callable[[str], object]) -> bool:
     """Replace the saved index with the database that `write` creates at a URI. Return whether that succeeded."""
-    import sqlite3
-
     path = cache / FOLDER / (secrets.token_hex(8) + _UNFINISHED)
     try:
         cache.mkdir(mode=0o700, parents=True, exist_ok=True)
