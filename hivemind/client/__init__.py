@@ -40,19 +40,14 @@ exec.py         runs a command in a container (trio only)
 errors.py       the client's exceptions; error_text.py: recognises the errors that have no code of their own
 """
 
-import importlib
-from typing import TYPE_CHECKING, Any
-
 from hivemind.client.credentials import Basic, Credentials, Token
 from hivemind.client.errors import ApiError, ClientError, ServerUnreachable, UnexpectedAnswer, UntrustedServer
-
-if TYPE_CHECKING:
-    from hivemind.client.answers import Response
-    from hivemind.client.client import Client
-    from hivemind.client.models import Page
-    from hivemind.client.pinning import fetch_ca
-    from hivemind.client.sse import ClientEvent
-    from hivemind.client.sync_client import SyncClient
+lazy from hivemind.client.answers import Response
+lazy from hivemind.client.client import Client
+lazy from hivemind.client.models import Page
+lazy from hivemind.client.pinning import fetch_ca
+lazy from hivemind.client.sse import ClientEvent
+lazy from hivemind.client.sync_client import SyncClient
 
 __all__ = [
     "ApiError",
@@ -70,19 +65,3 @@ __all__ = [
     "UntrustedServer",
     "fetch_ca",
 ]
-
-_MODULES = {
-    "Client": "client",
-    "SyncClient": "sync_client",
-    "ClientEvent": "sse",
-    "Page": "models",
-    "Response": "answers",
-    "fetch_ca": "pinning",
-}
-
-
-def __getattr__(name: str) -> Any:
-    """Import the clients lazily, because their HTTP library and models would slow down ``hivemind --help``."""
-    if name not in _MODULES:
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    return getattr(importlib.import_module(f"{__name__}.{_MODULES[name]}"), name)
