@@ -14,6 +14,10 @@ _OWN = "hivemind"
 _HEAD = """\
 Hivemind is licensed under the Apache License 2.0: see /usr/share/common-licenses/Apache-2.0.
 
+It contains Python and the libraries that Python needs, as built by conda-forge. Their licences are in
+/opt/hivemind/python/licenses. SQLite is in the public domain, and GCC's runtime libraries are under the GPL 3 with the
+GCC Runtime Library Exception.
+
 This package also contains the following Python distributions, each under its own licence.
 """
 

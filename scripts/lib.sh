@@ -75,15 +75,46 @@ ensure_script_checks() {
   ensure_npm_packages "$place"
 }
 
-find_python() {
-  local candidate
-  for candidate in python3 python3.15 python3.14 python3.13 python3.12 python3.11; do
+# Prints the path of the first of the given commands that is Python 3.MINOR or newer: find_python_among MINOR COMMAND…
+find_python_among() {
+  local minor=$1 candidate
+  shift
+  for candidate; do
     # Print the path, not the name: given a name, uv might download another Python.
     # Links are resolved, since other users and sealed test hosts may not reach those in a home folder, such as pyenv's.
-    "$candidate" -c 'import os, sys; sys.version_info < (3, 11) and sys.exit(1); print(os.path.realpath(sys.executable))' \
-      2>/dev/null && return
+    "$candidate" - "$minor" 2>/dev/null <<'PYTHON' && return
+import os, ssl, sys
+if sys.version_info < (3, int(sys.argv[1])):
+    sys.exit(1)
+if sys.argv[1] == "15":
+    # A Python that was compiled on the machine may lack these.
+    import compression.zstd, ctypes, sqlite3
+print(os.path.realpath(sys.executable))
+PYTHON
   done
-  fail "Python 3.11 or newer is missing; on Debian 12, Ubuntu 24.04 and later: apt install python3-venv"
+  return 1
+}
+
+# Prints the path of a Python that can download the private interpreter.
+find_any_python() { find_python_among 11 python3 python3.15 python3.14 python3.13 python3.12 python3.11; }
+
+# Prints the folder of the private interpreter in the user's cache, and downloads it first if necessary.
+find_private_interpreter() {
+  local python status=0 downloader=$root/hivemind/installation/interpreter.py
+  python=$(find_any_python) ||
+    fail "Python 3.11 or newer is missing; on Debian 12, Ubuntu 24.04 and later: apt install python3-venv"
+  "$python" -I "$downloader" || status=$?
+  # This status is NEEDS_PIP.
+  [ "$status" -eq 3 ] && can_apt_install || return "$status"
+  apt_install "$(basename "$python")-venv" && "$python" -I "$downloader"
+}
+
+# Prints the path of the machine's Python 3.15, or else of the private one.
+find_python() {
+  local folder
+  find_python_among 15 python3.15 python3 && return
+  folder=$(find_private_interpreter) || fail "Python 3.15 is missing: install it, or remove the cause above"
+  echo "$folder/bin/python3"
 }
 
 # Installs Python's module `venv`, if it is missing and needed.
@@ -96,20 +127,9 @@ ensure_venv_module() {
   apt_install "python$version-venv" || fail "python$version-venv cannot be installed"
 }
 
-# Prints the given Python, or the system's build of the same version if the given one is not optimized. pyenv builds
-# without optimizations by default, which slows down every test.
-prefer_optimized() {
-  local system
-  system=$("$1" -c 'import sys, sysconfig
-if "--enable-optimizations" not in (sysconfig.get_config_var("CONFIG_ARGS") or ""):
-    print("/usr/bin/python%d.%d" % sys.version_info[:2])')
-  if [ -x "$system" ] && "$system" -c 'import ensurepip, venv' 2>/dev/null; then echo "$system"; else echo "$1"; fi
-}
-
 make_venv() {
   local python
   python=$(find_python) && ensure_venv_module || return
-  python=$(prefer_optimized "$python")
   uv=() uv_variables=()
   if command -v uv >/dev/null; then
     quietly uv venv --quiet --clear --python "$python" "$venv"
@@ -145,7 +165,7 @@ ensure_venv() {
   stamp=$venv/.installed
   wanted=$(cat "$root/pyproject.toml" "$root/scripts/requirements.txt" "$locks"/{build,program}.txt | sha256sum | cut -d ' ' -f 1)
   installed=$(cat "$stamp" 2>/dev/null || true)
-  if ! "$venv/bin/python" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null; then
+  if ! "$venv/bin/python" -c 'import sys; sys.exit(sys.version_info < (3, 15))' 2>/dev/null; then
     say "creating $venv"
     make_venv || fail "cannot create $venv"
   elif [ "$releases" != newest ] && [ "$installed" = "$wanted" ]; then
@@ -191,13 +211,12 @@ install_with_libraries() {
   install_build_tools && install_hashed --no-compile -r "$locks/program.txt" && install_project --no-compile "$@"
 }
 
-# Installs Hivemind and its libraries into a folder, for another Python: install_into FOLDER VERSION WHEEL_OR_FOLDER
+# Installs Hivemind and its libraries into a folder: install_into FOLDER WHEEL_OR_FOLDER
 install_into() {
   # Copies, not links to the cache: `tar` refuses files that get another link meanwhile.
-  local options=(--no-compile --link-mode copy --target "$1" --python-version "$2")
-  # pip evaluates markers for the Python that runs it, whatever --python-version says.
-  PIP_CONSTRAINT=/dev/null ensure_uv && install_build_tools &&
-    install_hashed "${options[@]}" -r "$locks/program.txt" && install_project "${options[@]}" "$3"
+  local -x UV_LINK_MODE=copy
+  local options=(--no-compile --target "$1")
+  install_build_tools && install_hashed "${options[@]}" -r "$locks/program.txt" && install_project "${options[@]}" "$2"
 }
 
 # A daemon uses nearly all of Hivemind's modules, which are compiled meanwhile, but only a third of the libraries'.

@@ -187,8 +187,9 @@ check_options() {
 
 has_package() { dpkg-query -W -f '${Status}' "$1" 2>/dev/null | grep -q ' installed$'; }
 
+# Sets $python to one that can unpack the program. The program itself brings its own.
 find_python() {
-  for python in python3 python3.15 python3.14 python3.13 python3.12 python3.11; do
+  for python in "$folder/current/python/bin/python3" python3 python3.15 python3.14 python3.13 python3.12 python3.11; do
     "$python" -c 'import ssl, sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null && return
   done
   return 1
@@ -371,7 +372,7 @@ check_system() {
     if has apt-get; then set -- python3; else set -- python3 python3.12 python3.11; fi
     need 'Python 3.11 or newer' 3.11 "$@"
   fi
-  check_disk "$folder" 400
+  check_disk "$folder" 600
   if [ "$node" ]; then
     check_kernel
     if has_systemd; then check_version systemd 245 systemctl --version; fi
@@ -462,11 +463,7 @@ install_program() {
   elif [ "$status" -ne 0 ]; then
     exit 1
   fi
-  "$home/bin/python" -m compileall -q -j 0 "$home/lib" >/dev/null 2>&1 || true
-  if find_module "$home" launcher >/dev/null; then
-    quietly "$home/bin/python" -I -m hivemind.installation.launcher ||
-      warn "this installation may not survive a distribution upgrade: see \`hivemind doctor\`"
-  fi
+  "$home/bin/python" -I -m compileall -q -j 0 "$home" >/dev/null 2>&1 || true
   "$home/bin/hivemind" --version >/dev/null || fail "the new version does not run on this machine"
   # With SELinux, the files have inherited the label of libraries, and systemd starts no program with that label.
   if has restorecon; then quietly restorecon -R "$folder" || warn "the SELinux labels of $folder may be wrong"; fi
@@ -503,12 +500,17 @@ can_roll_back() {
 
 # A unit of systemd does the work, so that it also ends well if this script's terminal is closed.
 swap() {
-  watcher=$(find_module "$folder/current" watcher || find_module "$home" watcher)
+  # Each watcher runs on its own version's Python. A distribution upgrade may have removed that of the running one.
+  watching=$folder/${before##*/}
+  "$watching/bin/python" -I -c 'import json, subprocess' 2>/dev/null && find_module "$watching" watcher >/dev/null ||
+    watching=$home
+  watcher=$(find_module "$watching" watcher)
   digest=$("$home/bin/python" -I -m hivemind.installation.program --digest) ||
     fail "the new version does not run on this machine"
-  "$python" -I "$watcher" begin "$folder" "${home##*/}" "${before##*/}" "$digest" "$link" "$settings" || exit 1
+  "$watching/bin/python" -I "$watcher" begin "$folder" "${home##*/}" "${before##*/}" "$digest" "$link" "$settings" ||
+    exit 1
   say "Restarting the daemon. If it does not rejoin its cluster and keep running, the previous version comes back."
-  "$python" -I "$folder/watcher.py" wait "$folder" ||
+  "$watching/bin/python" -I "$folder/watcher.py" wait "$folder" ||
     fail "the new version is not confirmed. If that is only because the cluster has no leader, use --no-rollback"
   say "hivemind.service runs the new version, with the settings in $settings."
 }
@@ -665,9 +667,7 @@ offer_pool_disk() {
 
 # The API of this machine's node. The last login may have been at another one.
 own_server() {
-  own_python=$folder/current/bin/python
-  "$own_python" -I -c 'import http.client' 2>/dev/null || own_python=$folder/current/spare/python
-  "$own_python" -I -c '
+  "$folder/current/bin/python" -I -c '
 import sys
 from pathlib import Path
 from hivemind.config import load
@@ -682,7 +682,7 @@ uninstall() {
     fail "an upgrade of this machine is in progress: wait for it to finish, or use --force"
   fi
   end_swap
-  # An upgrade of the distribution may have removed the program's Python.
+  # A program without the private interpreter may have lost the machine's Python.
   runs=1
   "$link" --version >/dev/null 2>&1 || runs=''
   if [ -z "$force" ] && is_active hivemind.service; then

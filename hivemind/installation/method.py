@@ -1,7 +1,5 @@
 """Detect how Hivemind was installed here: install script, Debian package, uv, container or clone."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

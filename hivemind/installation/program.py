@@ -1,6 +1,6 @@
 """Pack the running Hivemind version and its libraries, so that other machines can install the same build.
 
-    python -m hivemind.installation.program >hivemind.tar.gz
+    python -m hivemind.installation.program [--interpreter FOLDER] >hivemind.tar.gz
     python -m hivemind.installation.program --digest      prints `compute_digest`; earlier versions call this
 
 `unpack` reads the archive. The archive is reproducible, and contains:
@@ -9,22 +9,23 @@
   versions)
 - `program/…`: Hivemind's own packages
 - `libraries/…`: all third-party packages
+- `python/…`: the private interpreter, if this installation has one or FOLDER names one
 """
 
-from __future__ import annotations
-
-import gzip
 import hashlib
 import io
 import json
 import re
 import sys
 import sysconfig
-import tarfile
 from collections.abc import Collection, Iterator
 from importlib.metadata import Distribution, PackageNotFoundError, distribution
 from pathlib import Path
 from typing import IO
+
+# `--digest` needs neither. An older Python fails at this syntax, so it is refused before a version is switched.
+lazy import gzip
+lazy import tarfile
 
 from hivemind.package_import_priority import NAMES
 
@@ -50,7 +51,7 @@ def libraries(name: str = _DISTRIBUTION_NAME) -> dict[str, Distribution]:
         try:
             found[wanted] = distribution(wanted)
         except PackageNotFoundError:
-            # The requirement applies only to another platform or an older Python.
+            # The requirement applies only to another platform or Python.
             continue
         for text in found[wanted].requires or ():
             match = _REQUIREMENT.match(text)
@@ -70,8 +71,8 @@ def _normalize_name(name: str) -> str:
     return re.sub(r"[-_.]+", "-", name).lower()
 
 
-def pack(out: IO[bytes]) -> None:
-    """Write the archive to `out`. This takes a few seconds of CPU time."""
+def pack(out: IO[bytes], interpreter: Path | None = None) -> None:
+    """Write the archive to `out`, with `interpreter` or else this installation's. This takes seconds of CPU time."""
     needed = libraries()
     about = {
         "version": distribution(_DISTRIBUTION_NAME).version,
@@ -85,13 +86,18 @@ def pack(out: IO[bytes]) -> None:
         listed = dict(found)
         files |= {f"{folder}/{name}": path for name, path in listed.items()}
         made |= {f"{folder}/{name}": data for name, data in index(each, listed).items()}
+    files |= _list_interpreter_files(interpreter or Path(sys.prefix, "python"))
     with (
         gzip.GzipFile(fileobj=out, mode="wb", compresslevel=3, mtime=0) as packed,
         tarfile.open(fileobj=packed, mode="w") as archive,
     ):
         _add(archive, "about.json", json.dumps(about).encode(), executable=False)
         for name, path in sorted(files.items()):
-            _add(archive, name, path.read_bytes(), executable=bool(path.stat().st_mode & 0o100))
+            # Other links lead out of their folder, such as those into an installer's cache.
+            if name.startswith("python/") and path.is_symlink():
+                _add_link(archive, name, path.readlink())
+            else:
+                _add(archive, name, path.read_bytes(), executable=bool(path.stat().st_mode & 0o100))
         for name, data in sorted(made.items()):
             _add(archive, name, data, executable=False)
 
@@ -100,6 +106,18 @@ def _add(archive: tarfile.TarFile, name: str, data: bytes, *, executable: bool) 
     entry = tarfile.TarInfo(name)
     entry.size, entry.mode = len(data), 0o755 if executable else 0o644
     archive.addfile(entry, io.BytesIO(data))
+
+
+def _add_link(archive: tarfile.TarFile, name: str, target: Path) -> None:
+    entry = tarfile.TarInfo(name)
+    entry.type, entry.linkname = tarfile.SYMTYPE, str(target)
+    archive.addfile(entry)
+
+
+def _list_interpreter_files(folder: Path) -> dict[str, Path]:
+    """Return the files of the private interpreter by their names in the archive; none if `folder` does not exist."""
+    paths = (path for path in folder.rglob("*") if path.is_file() and "__pycache__" not in path.parts)
+    return {f"python/{path.relative_to(folder)}": path for path in paths}
 
 
 def index(library: Distribution, files: Collection[str]) -> dict[str, bytes]:
@@ -158,7 +176,12 @@ def _files(library: Distribution) -> Iterator[tuple[str, Path]]:
 
 
 if __name__ == "__main__":
-    if sys.argv[1:] == ["--digest"]:
-        sys.stdout.write(f"{compute_digest()}\n")
-    else:
-        pack(sys.stdout.buffer)
+    match sys.argv[1:]:
+        case ["--digest"]:
+            sys.stdout.write(f"{compute_digest()}\n")
+        case ["--interpreter", folder]:
+            pack(sys.stdout.buffer, Path(folder))
+        case []:
+            pack(sys.stdout.buffer)
+        case _:
+            sys.exit(__doc__)

@@ -1,7 +1,5 @@
 """Render the install script for new machines: `install.sh`, with this node's settings filled in."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from functools import cache

@@ -3,8 +3,6 @@
 It then hands over to the watcher, a separate process that switches versions (a "swap") and can roll back.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess
@@ -17,7 +15,7 @@ import structlog
 import trio
 
 from consensus.log import feature_levels
-from hivemind.installation import launcher, method, program, watcher
+from hivemind.installation import method, program, watcher
 from hivemind.installation.services import FETCH_PROGRAM, Installation, Swap, SwapRequest, SwapState
 from runtime import oom_scores
 from runtime.container_access import GatewayError
@@ -25,7 +23,7 @@ from runtime.peers.rpc import NodeRpc
 
 log = structlog.get_logger()
 
-_MIN_FREE_MIB = 400
+_MIN_FREE_MIB = 600
 """The free disk space that an upgrade needs. install.sh uses the same value."""
 _PREPARE_TIMEOUT_S = 540.0
 """The timeout for download and unpacking.
@@ -84,7 +82,7 @@ class Swapper:
                 with trio.fail_after(_PREPARE_TIMEOUT_S):
                     new = await self._download_and_unpack(self._home, request)
                 arguments = [str(new.parent), new.name, self._home.name, request.digest, str(method.COMMAND)]
-                await _run_script("watcher.py", "begin", *arguments, _find_config_path())
+                await _run_script(self._home, "watcher.py", "begin", *arguments, _find_config_path())
             except trio.TooSlowError as error:
                 raise GatewayError(
                     f"the new version was not downloaded and unpacked within {_PREPARE_TIMEOUT_S:g} s"
@@ -100,9 +98,6 @@ class Swapper:
     async def _find_upgrade_blocker(self) -> str:
         if self._home is None:
             return "it was not installed by the install script"
-        if launcher.runs_on_spare(self._home):
-            # The new version would depend on the copy, which is deleted with this version's folder.
-            return f"its system's Python was replaced: run `{launcher.format_repair_command(self._home)}` on it as root"
         try:
             pid = await _run_command("systemctl", "show", "--property", "MainPID", "--value", watcher.SERVICE)
         except (GatewayError, OSError) as error:
@@ -139,7 +134,7 @@ class Swapper:
                 raise GatewayError(f"the new version cannot be downloaded: {error}") from error
             archive.flush()
             path = f"/proc/{os.getpid()}/fd/{archive.fileno()}"
-            new = Path(await _run_script("unpack.py", str(home.parent), path))
+            new = Path(await _run_script(home, "unpack.py", str(home.parent), path))
         try:
             await _verify_digest(new, request)
         except GatewayError:
@@ -149,7 +144,7 @@ class Swapper:
             raise
         # Precompile now, so that the cluster does not wait for the new daemon to do it. Ignore the exit status, because
         # some libraries include files for other Python versions.
-        compile_all = oom_scores.unprotected([str(new / "bin/python"), "-I", "-m", "compileall", "-qq", f"{new}/lib"])
+        compile_all = oom_scores.unprotected([str(new / "bin/python"), "-I", "-m", "compileall", "-qq", str(new)])
         await trio.run_process(compile_all, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, check=False)
         if shutil.which("restorecon"):
             # Fix the SELinux labels. systemd will not start a program with the label that the files inherited.
@@ -177,9 +172,9 @@ def _find_config_path() -> str:
             return ""
 
 
-async def _run_script(name: str, *arguments: str) -> str:
-    """Run a script of this package with the system Python, which may have pip, as install.sh does."""
-    return await _run_command(str(await trio.Path(sys.executable).resolve()), "-I", str(_HERE / name), *arguments)
+async def _run_script(home: Path, name: str, *arguments: str) -> str:
+    """Run a script of this package with the private interpreter, which no distribution upgrade removes."""
+    return await _run_command(str(home / "bin/python"), "-I", str(_HERE / name), *arguments)
 
 
 async def _run_command(*command: str) -> str:

@@ -3,8 +3,6 @@
 Without them, the watcher process rolls the machine back to the previous version.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 from collections.abc import Callable

@@ -4,9 +4,9 @@
     python3 watcher.py watch FOLDER                                       performs the swap, inside that unit
     python3 watcher.py wait FOLDER                                        waits for the outcome, and prints it
 
-The script needs only the standard library, and runs from a copy of the previous version's file. Neither a broken new
-version nor a network failure can therefore prevent a rollback. Its unit stays enabled until the swap ends. Each step is
-idempotent and is recorded before it runs, so a swap resumes after a power cut.
+The script needs only the standard library, and runs from a copy of the previous version's file, on that version's
+Python. Neither a broken new version nor a network failure can therefore prevent a rollback. Its unit stays enabled
+until the swap ends. Each step is idempotent and is recorded before it runs, so a swap resumes after a power cut.
 
 Different versions share these arguments and the files in FOLDER, which must therefore stay compatible:
 
@@ -14,8 +14,6 @@ Different versions share these arguments and the files in FOLDER, which must the
 - `swap.json`: the `Record` of the last swap. Only this module writes it.
 - `heartbeat`: rewritten by the new daemon every second while it is a cluster member. It starts with the daemon's pid.
 """
-
-from __future__ import annotations
 
 import fcntl
 import json
@@ -152,7 +150,7 @@ class Host:
         """Return a process's NUL-terminated arguments, or "" if it has exited."""
         try:
             return os.fsdecode(Path(f"/proc/{pid}/cmdline").read_bytes())
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             return ""
 
     def write(self, path: Path, text: str, mode: int = 0o644) -> None:

@@ -58,10 +58,6 @@ DESCRIPTIONS: Mapping[str, tuple[str, str]] = {
         "check the engine and its disk, or give the files up with `docker rm`",
     ),
     "state_not_replaced": ("has a damaged cluster state that it cannot replace", "check its links to the other nodes"),
-    "system_python_removed": (
-        "runs on a copy of Python that gets no security updates",
-        "see `hivemind help upgrading`",
-    ),
     "tls_reload_failed": ("cannot load the API's new certificate, and serves the old one", "correct the files"),
     "volume_not_limited": ("cannot enforce a volume's size limit", _DISK),
     "volume_not_removed": ("cannot remove a deleted volume", "check the container engine and the disk"),

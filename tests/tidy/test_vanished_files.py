@@ -54,7 +54,7 @@ EXCEPTIONS = {
     "hivemind/deploying/folder_upload.py:index_folder": "only the mounted paths themselves must stay",
     "hivemind/dashboard/__init__.py:_read": "files of the program",
     "hivemind/installation/program.py:_package_files": "files of the program",
-    "hivemind/installation/unpack.py:repack": "files of the program",
+    "hivemind/installation/program.py:_list_interpreter_files": "files of the program",
     "hivemind/manual/site.py:site": "files of the program",
     "hivemind/system/advertise_address.py:_is_physical_interface": (
         "it hands links to itself, and only asks whether they exist"

@@ -3,27 +3,18 @@
 An upgrade downloads the new version from another node.
 """
 
-from __future__ import annotations
-
-import math
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-import structlog
-import trio
-
 from consensus.log import feature_levels
 from consensus.model.node import NodeStatus
 from hivemind.api_server.installer import InstallerDownloads
-from hivemind.installation import launcher, method, trial
+from hivemind.installation import method, trial
 from hivemind.installation.services import BEGIN_SWAP, FETCH_PROGRAM, INSTALLATION
 from hivemind.installation.swapper import Swapper
 from hivemind.node.core import NodeCore
-from runtime.supervision.problems import record_problem
 from runtime.supervision.supervisor import Component
-
-log = structlog.get_logger()
 
 
 class InstallationComponents:
@@ -45,10 +36,7 @@ class InstallationComponents:
     def list_components(self) -> list[Component]:
         if self._home is None:
             return []
-        return [
-            Component("upgrade-trial", partial(self._confirm_upgrade_is_healthy, self._home), False),
-            Component("launcher", partial(_update_launcher, self._home), False),
-        ]
+        return [Component("upgrade-trial", partial(self._confirm_upgrade_is_healthy, self._home), False)]
 
     async def _confirm_upgrade_is_healthy(self, home: Path) -> None:
         await trial.send_heartbeats(home, self._has_rejoined_cluster)
@@ -64,14 +52,3 @@ class InstallationComponents:
         node = core.fsm.state.nodes.get(core.node_id)
         is_back = node is not None and node.boot_id == core.boot_id and node.status is NodeStatus.READY
         return is_back and core.raft.leader_id is not None
-
-
-async def _update_launcher(home: Path) -> None:
-    if launcher.runs_on_spare(home):
-        reason = f"the system's Python was removed; as root, run `{launcher.format_repair_command(home)}`"
-        log.warning("system_python_removed", reason=reason)
-        record_problem("system_python_removed", reason, again_s=math.inf)
-    try:
-        await trio.to_thread.run_sync(launcher.install, home)
-    except OSError as error:
-        log.warning("python_not_copied", reason=str(error))

@@ -5,8 +5,6 @@ Their output has the form of the real programs', and their packages behave as th
 their services, and RPM packages do not.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import re
@@ -19,6 +17,7 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
+from hivemind.installation.interpreter import NEEDS_PIP
 from hivemind.installation.script import script
 
 _TOOLS = "awk basename cat cp dirname env grep head ln mkdir mv readlink rm sed sort touch tr"
@@ -99,24 +98,33 @@ def main():
     elif "install-service" in words:
         unit.touch()
 """
-_PIP = """
+_DOWNLOADER = f"""
 import os, sys
-bounds = open(sys.argv[sys.argv.index("--constraint") + 1]).read().split()
-wanted = sys.argv[sys.argv.index("--target") + 2 :]
-print("pip", *wanted, "within", *bounds, file=open(os.environ["ROOT"] + "/changes", "a"))
-sys.exit(os.path.exists(os.environ["ROOT"] + "/broken/pip"))
+from pathlib import Path
+
+root = Path(os.environ.get("ROOT", "/nonexistent"))
+if sys.argv[1] == "--pip":
+    print("pip", *sys.argv[sys.argv.index("--target") + 2 :], file=open(root / "changes", "a"))
+    sys.exit((root / "broken/pip").exists())
+if (root / "needs-pip").exists() and not (root / "site/pip.py").exists():
+    sys.exit({NEEDS_PIP})
+if (root / "broken/download").exists():
+    sys.exit("no route to the channel")
+Path(sys.argv[2], "bin").mkdir(parents=True)
+Path(sys.argv[2], "bin/python3").symlink_to({str(_PYTHON)!r})
 """
+"""Stands in for `interpreter.py`. Its private interpreter is a link to the one that runs the tests."""
 
 
 def pack_program(abi: str = "", more_files: Mapping[str, str] | None = None) -> bytes:
     """An archive like that of `hivemind.installation.program`, with a program that records its commands."""
     about = {"version": "1.0", "abi": abi or sysconfig.get_config_var("SOABI"), "requirements": ["quart==0.23.1"]}
-    metadata = "Name: hivemind\nVersion: 1.0\nRequires-Dist: quart>=0.20\nRequires-Dist: pytest; extra == 'dev'\n"
     files = {
         "about.json": json.dumps(about),
         "program/hivemind/__main__.py": _MAIN,
         "program/hivemind/config.py": "def load(*_): return type('', (), {'own_url': 'https://own'})",
-        "program/hivemind-1.0.dist-info/METADATA": metadata,
+        "program/hivemind/installation/interpreter.py": _DOWNLOADER,
+        "libraries/quart.py": "",
         **(more_files or {}),
     }
     packed = io.BytesIO()
@@ -179,10 +187,9 @@ class Machine:
             case "python3" | "python3.12" if version.startswith(("3.9", "3.10")):
                 self.add_program(package, f"[ $1 = --version ] && echo 'Python {version}'", files)
             case "python3" | "python3.12":
-                # Without its own site packages, this Python has pip only from the package of that name.
-                self.add_program(package, f'PYTHONPATH=$ROOT/site exec {_PYTHON} -S "$@"', files)
+                self.add_program(package, f'exec {_PYTHON} -S "$@"', files)
             case "python3-pip" | "python3.12-pip":
-                self.write(f"{files}/site/pip.py", _PIP)
+                self.write(f"{files}/site/pip.py", "")
             case "keepalived":
                 self.add_program("keepalived", "", files)
             case "git" | "nftables" | "iptables" | "iptables-nft":

@@ -1,7 +1,5 @@
 """Tests that the installers wait while another process holds an apt lock."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from pathlib import Path

@@ -1,143 +1,136 @@
-"""Tests that the launcher survives the removal of its Python, as in a distribution upgrade.
+"""Tests which interpreter an installation gets, and that its command survives the removal of the machine's Python."""
 
-Uses a temporary copy of the distribution's Python. Other builds, such as conda's, need libraries of their own.
-"""
-
-from __future__ import annotations
-
-import shlex
-import shutil
+import io
+import os
 import subprocess
+import sys
+import sysconfig
+import tarfile
 from pathlib import Path
 
 import pytest
 
-from hivemind.installation import launcher, unpack
-from tests.hivemind.installation.machines import Machine, pack_program
+from hivemind.installation import program, unpack
+from tests.hivemind.installation.machines import pack_program
 
-_SYSTEM_PYTHON = Path("/usr/bin/python3")
-pytestmark = [pytest.mark.slow, pytest.mark.needs(str(_SYSTEM_PYTHON))]
-_DESCRIBE = """
-import sysconfig
-print(sysconfig.get_config_var("SOABI"), sysconfig.get_path("stdlib"), open("/proc/self/maps").read(), sep="\\n")
-"""
+pytestmark = pytest.mark.slow
+_PYTHON = Path(sys.executable).resolve()
+_ABI = sysconfig.get_config_var("SOABI")
 _MAIN = """
-import json, os, ssl, subprocess, sys
+import subprocess, sys
 from pathlib import Path
 
 def main():
-    if sys.argv[1] == "describe":
-        child = subprocess.check_output([sys.executable, "-I", "-c", "import hivemind, sys; print(sys.prefix)"], env={})
-        print(sys.argv[0], *sys.argv[2:], sys.prefix, child.decode().strip(), sep="\\n")
-        print(Path("/proc/self/comm").read_text().strip())
-    elif sys.argv[1] != "--version":
-        print("hivemind", *sys.argv[1:], file=open(os.environ["ROOT"] + "/changes", "a"))
-        if "install-service" in sys.argv:
-            Path(os.environ["ROOT"], "etc/systemd/system/hivemind.service").touch()
+    child = subprocess.check_output([sys.executable, "-I", "-c", "import hivemind, sys; print(sys.prefix)"], env={})
+    print(*sys.argv, sys.prefix, child.decode().strip(), Path("/proc/self/comm").read_text().strip(), sep="\\n")
+    print(Path(sys.executable).name)
 """
-
-
-class Node:
-    """A machine with the real installation modules in a stand-in program, installed for a Python of its own."""
-
-    def __init__(self, root: Path) -> None:
-        self.machine = machine = Machine(root, "Debian 12", ["python3"])
-        self.command = root / "usr/local/bin/hivemind"
-        self.python = root / "old/bin/python3"
-        abi, stdlib, mapped = subprocess.check_output([_SYSTEM_PYTHON, "-I", "-c", _DESCRIBE], text=True).split("\n", 2)
-        if "/libpython" in mapped:
-            pytest.skip("this Python cannot be copied")
-        self.library = root / "old" / Path(stdlib).relative_to("/usr")
-        self.python.parent.mkdir(parents=True)
-        shutil.copy2(_SYSTEM_PYTHON, self.python)
-        self.library.mkdir(parents=True)
-        for entry in Path(stdlib).iterdir():
-            if entry.is_file():
-                shutil.copy2(entry, self.library)
-            elif entry.is_dir() and not entry.name.startswith(("test", "config-", "site-packages")):
-                shutil.copytree(entry, self.library / entry.name)
-        modules = Path(launcher.__file__).parent
-        files = {f"hivemind/installation/{each.name}": each.read_text() for each in modules.glob("*.*")}
-        files["hivemind/__main__.py"] = _MAIN
-        names = [*files, "hivemind/config.py", "hivemind-1.0.dist-info/METADATA", "hivemind-1.0.dist-info/RECORD"]
-        files["hivemind-1.0.dist-info/RECORD"] = "".join(f"{name},,\n" for name in names)
-        packed = {f"program/{name}": text for name, text in files.items()}
-        packed["libraries/quart-0.23.1.dist-info/METADATA"] = "Name: quart\nVersion: 0.23.1\n"
-        (root / "program.tar").write_bytes(pack_program(abi, packed))
-        machine.add_program("python3", f'exec {self.python} -S "$@"')
-        done = machine.run("--found")
-        assert done.returncode == 0, done.stderr
-        machine.install("python3")
-        machine.write("changes", "")
-        self.home = self.command.resolve().parent.parent
-
-    def run(self, *arguments: str) -> subprocess.CompletedProcess[str]:
-        return subprocess.run([self.command, *arguments], env={}, capture_output=True, text=True, check=False)
-
-    def check_command(self) -> None:
-        """Check what the daemon relies on: its unit names `sys.argv[0]`, and its helpers run on `sys.executable`."""
-        home, done = str(self.command.resolve().parent.parent), self.run("describe", "two words")
-        assert done.stdout.splitlines() == [str(self.command), "two words", home, home, "hivemind"], done.stderr
-
-    def call(self, function: str, python: str = "bin/python") -> str:
-        code = f"from hivemind.installation.launcher import *; print({function}(Path(sys.prefix)))"
-        return subprocess.check_output([self.home / python, "-I", "-c", code], text=True).strip()
+ARCHIVE = pack_program(more_files={"program/hivemind/__main__.py": _MAIN})
 
 
 @pytest.fixture
-def node(tmp_path: Path) -> Node:
-    return Node(tmp_path)
+def machine(tmp_path, monkeypatch):
+    """The machine's own Python, whose parts a test can remove."""
+    python = unpack.Python(tmp_path / "usr/python3", _ABI, sysconfig.get_python_version(), tmp_path / "usr/lib")
+    (python.standard_library / "http").mkdir(parents=True)
+    (python.standard_library / "os.py").touch()
+    (python.standard_library / "http/client.py").touch()
+    python.path.symlink_to(_PYTHON)
+    monkeypatch.setattr(unpack, "_find_machine_python", lambda abi: python)
+    monkeypatch.setenv("ROOT", str(tmp_path))
+    return python
 
 
-def test_the_command_runs_whichever_part_of_its_python_is_removed(node: Node, tmp_path: Path) -> None:
-    node.check_command()
-    assert node.call("explain_missing_spare") == ""
-    for part in (node.python, node.library, node.library / "http", tmp_path / "old"):
+def ask_for_interpreter(home):
+    """Also checks what the daemon relies on: its unit names `sys.argv[0]`, and its helpers run on `sys.executable`."""
+    command = str(home / "bin/hivemind")
+    *lines, interpreter = subprocess.check_output([command, "two words"], env={}, text=True).splitlines()
+    assert lines == [command, "two words", str(home), str(home), "hivemind"]
+    return interpreter
+
+
+def test_the_command_prefers_the_machines_python_and_runs_whichever_part_of_it_is_removed(machine, tmp_path):
+    home = unpack.unpack(ARCHIVE, tmp_path / "it's installed")
+    for part in (machine.path, machine.standard_library, machine.standard_library / "http", tmp_path / "usr"):
+        assert ask_for_interpreter(home) == "machine-python"
         part.rename(tmp_path / "removed")
-        node.check_command()
+        assert ask_for_interpreter(home) == "python"
         (tmp_path / "removed").rename(part)
-    assert (node.call("runs_on_spare"), node.call("runs_on_spare", "spare/python")) == ("False", "True")
-
-    shutil.rmtree(tmp_path / "old")
-    node.machine.write("active/hivemind.service", "")
-    assert node.machine.run("--uninstall").returncode == 0
-    assert node.machine.list_changes()[0] == "hivemind leave --yes --server https://own"
 
 
-def test_the_daemon_adds_a_missing_spare_python_and_keeps_it_updated(node: Node) -> None:
-    shutil.rmtree(node.home / "spare")
-    (node.home / "bin/hivemind").write_text(f"#!{node.home}/bin/python\nfrom hivemind.__main__ import main\n\nmain()\n")
-    assert "no copy" in node.call("explain_missing_spare")
-    node.call("install")
-    (node.home / "spare/lib/ssl.py").write_text("damaged by a power cut")
-    assert "does not run: SyntaxError" in node.call("explain_missing_spare")
-    (node.library / "this.py").write_text("# a security update")
-    node.call("install")
-    assert (node.home / "spare/lib/this.py").read_text() == "# a security update"
-    node.python.unlink()
-    node.check_command()
+def test_a_failed_download_leaves_the_machines_python_until_the_next_installation(machine, tmp_path, capsys):
+    (tmp_path / "broken").mkdir()
+    (tmp_path / "broken/download").touch()
+    home = unpack.unpack(ARCHIVE, tmp_path / "installed")
+    assert "warning: no route to the channel" in capsys.readouterr().err
+    assert ask_for_interpreter(home) == "machine-python"
+    assert unpack.unpack(ARCHIVE, tmp_path / "installed") == home
+
+    (tmp_path / "broken/download").unlink()
+    home = unpack.unpack(ARCHIVE, tmp_path / "installed")
+    machine.path.unlink()
+    assert ask_for_interpreter(home) == "python"
 
 
-def test_without_a_working_copy_the_command_prints_a_line_that_repairs_it(node: Node, tmp_path: Path) -> None:
-    shutil.rmtree(tmp_path / "old")
-    (node.home / "spare/lib/ssl.py").write_text("raise ImportError('libssl.so.3: cannot open shared object file')")
-    failed = node.run("--version")
-    # Status 2 ends systemd's restarts.
-    assert (failed.returncode, failed.stdout) == (2, "")
-    (line,) = failed.stderr.splitlines()
-    shell, script = shlex.split(line.partition("run as root: ")[2])
+def test_a_python_that_another_user_could_replace_is_not_even_run(tmp_path, monkeypatch):
+    command = tmp_path / f"python{sysconfig.get_python_version()}"
+    command.write_text(f'#!/bin/sh\necho >{tmp_path}/ran\nexec {_PYTHON} "$@"\n')
+    command.chmod(0o757)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    assert unpack._find_machine_python(_ABI) is None
+    assert not (tmp_path / "ran").exists()
 
-    done = node.machine.run(shell=f"/bin/{shell}", text=Path(script).read_text())
-    assert done.returncode == 0, done.stderr
-    assert node.machine.list_changes() == [
-        "install python3-pip",
-        "pip quart>=0.20 within quart<=0.23.1",
-        "hivemind admin install-service --config /etc/hivemind/config.yaml",
-    ]
-    node.check_command()
-    assert (node.command.resolve().parent.parent / "spare/python").exists()
+    monkeypatch.setattr(unpack, "is_trusted", Path.exists)
+    assert unpack._find_machine_python(_ABI).path == _PYTHON
+    assert unpack._find_machine_python("cpython-399-x86_64-linux-gnu") is None
 
 
-def test_a_folder_without_an_installation_is_refused(tmp_path: Path) -> None:
-    with pytest.raises(unpack.InstallError, match="expected an archive or an installation"):
-        unpack.repack(tmp_path)
+def test_only_files_of_root_outside_the_home_folders_are_trusted():
+    assert unpack.is_trusted(Path("/bin/sh").resolve())
+    assert not any(unpack.is_trusted(Path(name)) for name in ("/root", "/home", "/tmp", "/missing"))
+
+
+def test_the_packed_interpreter_keeps_its_links_and_loses_its_bytecode(tmp_path, monkeypatch):
+    source = tmp_path / "source"
+    (source / "lib/__pycache__").mkdir(parents=True)
+    (source / "lib/__pycache__/os.pyc").touch()
+    (source / "lib/libz.so.1.3").write_text("library")
+    (source / "lib/libz.so.1").symlink_to("libz.so.1.3")
+    monkeypatch.setattr(program, "libraries", dict)
+    monkeypatch.setattr(program, "_own_files", tuple)
+    packed = io.BytesIO()
+    program.pack(packed, source)
+    home = unpack.unpack(_add_downloader(packed.getvalue()), tmp_path / "installed")
+    assert sorted(os.listdir(home / "python/lib")) == ["libz.so.1", "libz.so.1.3"]
+    assert (home / "python/lib/libz.so.1").readlink() == Path("libz.so.1.3")
+
+
+def _add_downloader(data):
+    """Return the archive with the stand-in program, whose downloader completes the interpreter."""
+    packed = io.BytesIO(ARCHIVE)
+    with tarfile.open(fileobj=packed, mode="a") as archive, tarfile.open(fileobj=io.BytesIO(data)) as source:
+        for entry in source:
+            if entry.name.startswith("python/"):
+                archive.addfile(entry, source.extractfile(entry) if entry.isreg() else None)
+    return packed.getvalue()
+
+
+@pytest.mark.parametrize(
+    ("name", "link"),
+    [
+        ("python/a", "/etc"),
+        ("python/a", "../bin"),
+        ("python/a", ".."),
+        ("python/../a", "b"),
+        ("libraries/quart.py", ""),
+    ],
+)
+def test_an_entry_that_leaves_its_folder_or_repeats_another_is_refused(name, link, tmp_path):
+    packed, entry = io.BytesIO(ARCHIVE), tarfile.TarInfo(name)
+    if link:
+        entry.type, entry.linkname = tarfile.SYMTYPE, link
+    with tarfile.open(fileobj=packed, mode="a") as archive:
+        archive.addfile(entry, io.BytesIO())
+    with pytest.raises(unpack.InstallError, match=f"it has '{name}'"):
+        unpack.unpack(packed.getvalue(), tmp_path)
+    assert not list(tmp_path.iterdir())

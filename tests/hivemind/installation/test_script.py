@@ -1,7 +1,5 @@
 """Tests the install script's effects on a machine. tests/integration/test_new_machine.py runs the real program."""
 
-from __future__ import annotations
-
 import compileall
 import re
 import shutil
@@ -105,7 +103,7 @@ def test_a_library_installed_by_an_older_pip_is_found_on_the_next_machine(tmp_pa
     for name, data in index(next(iter(distributions(path=[str(tmp_path)]))), ["old.py"]).items():
         (tmp_path / "new" / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / "new" / name).write_bytes(data)
-    (tmp_path / "new/old.py").touch()  # Since Python 3.12, only files that exist are listed.
+    (tmp_path / "new/old.py").touch()  # Only files that exist are listed.
     (new,) = distributions(path=[str(tmp_path / "new")])
     assert (new.name, new.version, new.requires) == ("old", "1.2", ["trio"])
     assert "old.py" in [str(file) for file in new.files or ()]
@@ -127,6 +125,8 @@ def test_only_unchanged_modules_keep_their_bytecode(tmp_path: Path) -> None:
     done = subprocess.run(command, capture_output=True, text=True, check=True)
     assert done.stdout == "1 2\n"
     assert re.findall(r"pyc matches .*/(same|other)\.py", done.stderr) == ["same"]
+    (same,) = new.glob("lib/*/site-packages/same.py")
+    assert same.samefile(old / same.relative_to(new))
 
 
 def test_the_script_needs_only_the_standard_library() -> None:

@@ -1,7 +1,5 @@
 """Tests the shell quoting of values in the install script."""
 
-from __future__ import annotations
-
 import subprocess
 import tempfile
 from pathlib import Path

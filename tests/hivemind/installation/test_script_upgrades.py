@@ -1,7 +1,5 @@
 """Tests when the install script hands an upgrade to a watcher, and to which one. Fake watchers record their calls."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.hivemind.installation.machines import Machine, pack_program
@@ -49,6 +47,15 @@ def test_the_previous_versions_watcher_performs_the_upgrade_if_present(name, is_
     begin = f"watcher {name} begin digest-new /usr/local/bin/hivemind /etc/hivemind/config.yaml"
     assert machine.list_changes() == [begin, f"watcher {name} wait"]
     assert (tmp_path / FOLDER / "current").readlink() == before
+
+
+def test_the_new_versions_watcher_performs_the_upgrade_if_the_previous_python_is_gone(tmp_path):
+    machine = make_member(tmp_path)
+    # Like 0.9.0 after a distribution upgrade, whose command runs on a copy of its Python.
+    (tmp_path / FOLDER / "current/bin/python").unlink()
+    (tmp_path / FOLDER / "current/bin/hivemind").write_text("#!/bin/sh\n")
+    assert machine.run().returncode == 0
+    assert machine.list_changes()[-1] == "watcher new wait"
 
 
 @pytest.mark.soak

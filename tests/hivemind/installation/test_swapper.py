@@ -1,13 +1,9 @@
 """Tests the daemon's checks before it hands a new version to the upgrade watcher, and its reports during the trial."""
 
-from __future__ import annotations
-
-import io
+import gzip
 import json
 import os
 import sys
-import sysconfig
-import tarfile
 from contextlib import asynccontextmanager
 from dataclasses import asdict
 
@@ -19,20 +15,14 @@ from hivemind.installation import method, program, swapper, watcher
 from hivemind.installation.services import Method, SwapRequest, SwapState
 from hivemind.node.host import facts, stored_engine
 from runtime.container_access import GatewayError, NodeUnreachable
+from tests.hivemind.installation.machines import pack_program
 
 REQUEST = SwapRequest(source="n1", digest="new")
 
 
 def make_program_archive(source):
     """An archive of a program that runs `source` when it is asked for its digest."""
-    about = json.dumps({"version": "2.0", "abi": sysconfig.get_config_var("SOABI")})
-    packed = io.BytesIO()
-    with tarfile.open(fileobj=packed, mode="w:gz") as archive:
-        for name, text in {"about.json": about, "program/hivemind/installation/program.py": source}.items():
-            entry = tarfile.TarInfo(name)
-            entry.size = len(text)
-            archive.addfile(entry, io.BytesIO(text.encode()))
-    return packed.getvalue()
+    return gzip.compress(pack_program(more_files={"program/hivemind/installation/program.py": source}))
 
 
 def write_record(folder, state, new="next"):
@@ -51,6 +41,7 @@ class Node:
             os.getpid(),
         )
         (folder / "old/bin").mkdir(parents=True)
+        (folder / "old/bin/python").symlink_to(os.path.realpath(sys.executable))
         self.swapper = swapper.Swapper(self, "1.0", folder / "old")
         run = swapper._run_command
 
@@ -115,7 +106,7 @@ async def test_an_invalid_version_leaves_nothing_behind(node, archive, problem):
 
 
 @pytest.mark.parametrize(
-    "obstacle", ["does not run as hivemind.service", "differs from the version", "free space", "script", "repair.sh"]
+    "obstacle", ["does not run as hivemind.service", "differs from the version", "free space", "script"]
 )
 async def test_a_node_with_a_blocker_reports_it_and_refuses_to_upgrade(node, obstacle, monkeypatch):
     assert (await node.swapper.describe()).obstacle == ""
@@ -124,8 +115,6 @@ async def test_a_node_with_a_blocker_reports_it_and_refuses_to_upgrade(node, obs
             monkeypatch.setattr(method, "COMMAND", node.folder / "other/bin/hivemind")
         case "free space":
             monkeypatch.setattr(swapper, "_MIN_FREE_MIB", 1 << 60)
-        case "repair.sh":
-            monkeypatch.setattr(sys, "executable", str(node.folder / "old/spare/python"))
         case "script":
             node.swapper = swapper.Swapper(node, "1.0", None)
         case _:

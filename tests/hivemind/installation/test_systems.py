@@ -1,18 +1,15 @@
 """Tests the install script on simulated supported and unsupported systems."""
 
-from __future__ import annotations
-
 import os
 import re
 import stat
 import subprocess
 from functools import partial
-from pathlib import Path
 
 import pytest
 
 from hivemind.config import load
-from hivemind.installation import unpack
+from hivemind.installation import interpreter, unpack
 from hivemind.installation.script import script
 from hivemind.machine import doctor_findings
 from tests.hivemind.installation.machines import Machine, pack_program
@@ -23,7 +20,7 @@ pytestmark = pytest.mark.slow
 SERVICE = "hivemind admin install-service --config /etc/hivemind/config.yaml"
 FOLDER = "usr/local/lib/hivemind"
 UNIT = "etc/systemd/system/hivemind.service"
-OTHER_ABI = "cpython-313-riscv64-linux-gnu"
+OTHER_ABI = "cpython-315-riscv64-linux-gnu"
 soak = partial(pytest.param, marks=pytest.mark.soak)
 
 
@@ -88,7 +85,7 @@ NGINX = 'LISTEN 0 511 0.0.0.0:80 0.0.0.0:* users:(("nginx",pid=7,fd=5))\n'
 FAULTS = {
     "expected Linux 5.3 or newer, got 4.19": ("kernel", "4.19.0-27-amd64"),
     "expected systemd 245 or newer, got 239": ("systemd", "systemd 239 (239-82.el8)"),
-    "expected 400 MiB of free space in /usr/local, got 90 MiB": ("free", "90"),
+    "expected 600 MiB of free space in /usr/local, got 90 MiB": ("free", "90"),
     "expected 1024 MiB of free space in /var/lib, got 900 MiB": ("free", "900"),
     "expected port 4483/tcp to be free, but nginx uses it": ("ports/tcp4483", NGINX),
     "expected port 7946/tcp to be free, but dockerd uses it": ("ports/tcp7946", NGINX.replace("nginx", "dockerd")),
@@ -174,24 +171,30 @@ def test_the_check_does_not_consume_settings_from_a_pipe(tmp_path):
 def test_the_script_agrees_with_doctor_and_the_unpacker():
     for name, least in (("Docker", doctor_findings.MIN_DOCKER), ("HAProxy", doctor_findings.MIN_HAPROXY)):
         assert f"check_version {name} {least[0]}.{least[1]} " in script()
+    assert unpack.NEEDS_PIP == interpreter.NEEDS_PIP
     assert f"-eq {unpack.NEEDS_PIP} ]; then # NEEDS_PIP" in script()
 
 
 @pytest.mark.parametrize(("system", "package"), [("Debian 12", "python3-pip"), soak("Rocky 9.7", "python3.12-pip")])
-def test_another_python_or_processor_gets_pip_and_its_own_libraries(system, package, tmp_path):
+def test_another_processor_gets_pip_and_its_own_interpreter_and_libraries(system, package, tmp_path):
     machine = Machine(tmp_path, system)
-    (tmp_path / "program.tar").write_bytes(pack_program(OTHER_ABI))
+    machine.write("needs-pip", "")
+    (tmp_path / "program.tar").write_bytes(pack_program(OTHER_ABI, {"python/bin/python3": "for another processor"}))
     assert_succeeded(machine)
-    # This release of Quart needs Python 3.13.
-    assert machine.list_changes()[-2:] == [f"install {package}", "pip quart>=0.20 within quart<=0.23.1"]
+    assert machine.list_changes()[-2:] == [f"install {package}", "pip quart==0.23.1"]
+    assert not list((tmp_path / FOLDER).rglob("quart.py"))
 
 
-def test_a_machine_without_pypi_gets_an_error_and_no_partial_installation(tmp_path):
+@pytest.mark.parametrize(
+    ("broken", "message"),
+    [("pip", "must reach PyPI"), ("download", "no route to the channel\nThis machine has no Python")],
+)
+def test_a_machine_without_internet_gets_an_error_and_no_partial_installation(broken, message, tmp_path):
     machine = Machine(tmp_path, "Debian 12", ["python3", "python3-pip"])
-    machine.write("broken/pip", "")
+    machine.write(f"broken/{broken}", "")
     (tmp_path / "program.tar").write_bytes(pack_program(OTHER_ABI))
     done = machine.run()
-    assert (done.returncode, "must reach PyPI" in done.stderr) == (1, True)
+    assert (done.returncode, message in done.stderr) == (1, True), done.stderr
     assert not list((tmp_path / FOLDER).iterdir())
 
 
@@ -203,42 +206,37 @@ def test_selinux_labels_are_restored_before_the_service_starts(tmp_path):
 
 
 @pytest.fixture
-def node_after_distribution_upgrade(tmp_path):
-    """A node whose distribution was upgraded: the Python of its program is gone."""
+def node_without_python(tmp_path):
+    """A node whose program has lost its Python."""
     machine = Machine(tmp_path, "Debian 12", ["python3"])
-    command = (tmp_path / "bin/python3").read_text()
-    old = tmp_path / "python3.11"
-    old.write_bytes(Path(re.search(r"exec (\S+)", command)[1]).read_bytes())
-    old.chmod(0o755)
-    (tmp_path / "bin/python3").write_text(re.sub(r"exec \S+", f"exec {old}", command))
     assert_succeeded(machine, "--found")
-    old.unlink()
-    (tmp_path / "bin/python3").write_text(command)
+    (tmp_path / FOLDER / "current/python/bin/python3").unlink()
     machine.write("var/lib/hivemind/identity/key", "")
     machine.write("changes", "")
-    with pytest.raises(FileNotFoundError):
-        subprocess.run([tmp_path / "usr/local/bin/hivemind", "--version"], check=False)
+    done = subprocess.run([tmp_path / "usr/local/bin/hivemind", "--version"], capture_output=True, text=True)
+    # Status 2 ends systemd's restarts.
+    assert (done.returncode, "Install Hivemind again" in done.stderr) == (2, True)
     return machine
 
 
-def test_the_same_program_is_repaired_after_an_upgrade_of_the_distribution(node_after_distribution_upgrade):
-    assert_succeeded(node_after_distribution_upgrade)
-    assert node_after_distribution_upgrade.list_changes() == [SERVICE]
-    node_after_distribution_upgrade.write("active/hivemind.service", "")
-    assert_succeeded(node_after_distribution_upgrade, "--uninstall")
-    assert node_after_distribution_upgrade.list_changes()[1:] == [
+def test_installing_the_same_program_again_repairs_it(node_without_python):
+    assert_succeeded(node_without_python)
+    assert node_without_python.list_changes() == [SERVICE]
+    node_without_python.write("active/hivemind.service", "")
+    assert_succeeded(node_without_python, "--uninstall")
+    assert node_without_python.list_changes()[1:] == [
         "hivemind leave --yes --server https://own",
         "hivemind admin uninstall-service",
     ]
 
 
-def test_a_program_that_does_not_run_is_uninstalled(node_after_distribution_upgrade, tmp_path):
-    node_after_distribution_upgrade.write("active/hivemind.service", "")
-    done = node_after_distribution_upgrade.run("--uninstall")
+def test_a_program_that_does_not_run_is_uninstalled(node_without_python, tmp_path):
+    node_without_python.write("active/hivemind.service", "")
+    done = node_without_python.run("--uninstall")
     assert (done.returncode, "install again to repair it" in done.stderr) == (1, True)
     (tmp_path / "active/hivemind.service").unlink()
-    assert "does not leave its cluster" in assert_succeeded(node_after_distribution_upgrade, "--uninstall")
-    assert node_after_distribution_upgrade.list_changes() == [
+    assert "does not leave its cluster" in assert_succeeded(node_without_python, "--uninstall")
+    assert node_without_python.list_changes() == [
         "systemctl disable --now hivemind.service",
         "systemctl daemon-reload",
     ]

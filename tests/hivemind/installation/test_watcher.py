@@ -3,8 +3,6 @@
 tests/e2e/test_swap.py has it under a real systemd.
 """
 
-from __future__ import annotations
-
 import errno
 import itertools
 import json
