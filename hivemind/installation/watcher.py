@@ -8,6 +8,8 @@ The script needs only the standard library, and runs from a copy of the previous
 Python. Neither a broken new version nor a network failure can therefore prevent a rollback. Its unit stays enabled
 until the swap ends. Each step is idempotent and is recorded before it runs, so a swap resumes after a power cut.
 
+It must also run on Python 3.11: when a node returns to 0.9.0, that version's install script runs it with that Python.
+
 Different versions share these arguments and the files in FOLDER, which must therefore stay compatible:
 
 - `current`: a symlink to the active version's folder, NEW or PREVIOUS
@@ -148,10 +150,9 @@ class Host:
 
     def read_command_line(self, pid: str) -> str:
         """Return a process's NUL-terminated arguments, or "" if it has exited."""
-        try:
+        with suppress(FileNotFoundError, ProcessLookupError):
             return os.fsdecode(Path(f"/proc/{pid}/cmdline").read_bytes())
-        except FileNotFoundError, ProcessLookupError:
-            return ""
+        return ""
 
     def write(self, path: Path, text: str, mode: int = 0o644) -> None:
         """Replace a file atomically and durably, so that a crash leaves either the old or the new content."""
