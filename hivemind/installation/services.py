@@ -4,8 +4,6 @@ A "swap" is the replacement of one machine's installed version of Hivemind. All 
 ends of a call run different versions by design, so fields may only be added, and need defaults.
 """
 
-from __future__ import annotations
-
 import re
 from enum import StrEnum
 
