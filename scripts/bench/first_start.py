@@ -4,7 +4,7 @@
 
 `dev` runs `./scripts/dev --runtime process` on this machine until its three nodes are ready, with empty caches, and
 downloads the libraries from pip's index. `install` runs `./scripts/install` on a fresh Debian until its API answers.
-That machine has Debian's packages and the libraries on its disk, so the time has no download. Both use the commit HEAD.
+That machine has all packages and libraries on its disk, so the time has no download. Both use the commit HEAD.
 """
 
 import argparse
@@ -22,7 +22,7 @@ from tests.support.addresses import free_addresses
 from tests.support.cluster import API_PORT, PEER_PORT
 from tests.support.released import LAST_RELEASE, unpack_release
 from tests.support.waiting import wait_until
-from tests.support.wheels import LOCKS, collect_wheels
+from tests.support.wheels import LOCKS, collect_downloads, collect_wheels, find_pip, format_offline_variables
 
 COMMITS = ("HEAD", LAST_RELEASE)
 
@@ -60,9 +60,12 @@ def time_install(commit: str, folder: Path) -> float:
     archive = folder / f"{commit}.tar"
     if not archive.exists():
         clone = unpack_release(folder / commit / "clone", commit)
-        if not (clone / "scripts/locks").exists():
+        if commit == "HEAD":
+            collect_downloads(folder / commit / "wheels")
+        else:
+            # This release runs on the system's Python.
             write_locks(clone)
-        collect_wheels(clone, folder / commit / "wheels")
+            collect_wheels(clone, folder / commit / "wheels", find_pip(folder / commit))
         subprocess.run(["tar", "-C", folder / commit, "-cf", archive, "clone", "wheels"], check=True)
     with DebianLab(1) as lab:
         machine = lab.machine(1)
@@ -71,7 +74,7 @@ def time_install(commit: str, folder: Path) -> float:
         machine.shell("echo 'Acquire::Retries 0;' >/etc/apt/apt.conf.d/retries")
         machine.shell(f"tar -xf {archive.name} && sync")
         began_s = time.perf_counter()
-        machine.shell("PIP_NO_INDEX=1 PIP_FIND_LINKS=/root/wheels clone/scripts/install")
+        machine.shell(f"{format_offline_variables('/root/wheels')} clone/scripts/install")
         ask = f"curl -fs http://127.0.0.1:{API_PORT}/api/health"
         wait_until(lambda: machine.shell(ask, check=False), 120, "the API", poll_s=0.1)
         return time.perf_counter() - began_s

@@ -6,6 +6,7 @@ with open_cluster(3, pack_checkout(tmp_path)) as lab:
 """
 
 import io
+import os
 import subprocess
 import sys
 import tarfile
@@ -16,12 +17,15 @@ from pathlib import Path
 
 import pytest
 
+from hivemind.installation import program
 from hivemind.installation.method import FOLDER
 from hivemind.installation.script import script
 from tests.e2e.installing import ROOT
 from tests.lab.commands import run
 from tests.lab.debian import DebianLab, Machine, why_no_debian
-from tests.support.released import released_program
+from tests.support.interpreters import provide_interpreter
+from tests.support.released import unpack_release
+from tests.support.wheels import install_released_libraries
 
 PASSWORD = "the password of the lab"
 
@@ -35,28 +39,37 @@ def make_startup_fault(machine: Machine, fault: str = 'raise RuntimeError("this 
 
 
 def pack_checkout(folder: Path) -> Path:
-    """Return the archive of this checkout's program, which is packed into `folder` at the first call."""
-    return _pack(ROOT, folder / "checkout.tar.gz")
+    """Return the archive of this checkout with the private interpreter. The first call packs it into `folder`."""
+    archive = folder / "checkout.tar.gz"
+    if not archive.exists():
+        command = [sys.executable, "-m", program.__name__, "--interpreter", provide_interpreter()]
+        archive.write_bytes(subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, check=True).stdout)
+    return archive
 
 
 def pack_release(folder: Path, release: str) -> Path:
-    """Return the archive of a released commit that has the install script."""
-    sources = folder / release
-    released_program(sources, release)
-    # Packing goes by the metadata, and the installed one names the libraries of this checkout.
+    """Return the archive of a released commit that has the install script, with its libraries for Python 3.11."""
+    archive, libraries = folder / f"{release}.tar.gz", folder / f"{release}-libraries"
+    if archive.exists():
+        return archive
+    sources = unpack_release(folder / release, release)
+    install_released_libraries(sources, libraries)
+    # Packing goes by the metadata.
     project = tomllib.loads((sources / "pyproject.toml").read_text())["project"]
     metadata = sources / f"hivemind-{project['version']}.dist-info"
     metadata.mkdir(exist_ok=True)
     needs = "".join(f"Requires-Dist: {each}\n" for each in project["dependencies"])
     (metadata / "METADATA").write_text(f"Name: hivemind\nVersion: {project['version']}\n{needs}")
     (metadata / "RECORD").write_text(f"{metadata.name}/METADATA,,\n")
-    return _pack(sources, folder / f"{release}.tar.gz")
 
+    def run_python(*arguments: str) -> bytes:
+        # -S hides this machine's own libraries.
+        command, environment = ["/usr/bin/python3", "-S", *arguments], os.environ | {"PYTHONPATH": str(libraries)}
+        return subprocess.run(command, cwd=sources, env=environment, stdout=subprocess.PIPE, check=True).stdout
 
-def _pack(sources: Path, archive: Path) -> Path:
-    if not archive.exists():
-        command = [sys.executable, "-m", "hivemind.installation.program"]
-        archive.write_bytes(subprocess.run(command, cwd=sources, stdout=subprocess.PIPE, check=True).stdout)
+    print_script = "from hivemind.installation.script import script; print(script(), end='')"
+    archive.with_suffix(".sh").write_bytes(run_python("-c", print_script))
+    archive.write_bytes(run_python("-m", program.__name__))
     return archive
 
 
@@ -65,6 +78,9 @@ def write_variant(archive: Path, target: Path, endings: Mapping[str, str]) -> Pa
     left = {f"program/{name}": text.encode() for name, text in endings.items()}
     with tarfile.open(archive) as old, tarfile.open(target, "w") as new:
         for entry in old:
+            if not entry.isreg():
+                new.addfile(entry)
+                continue
             data = old.extractfile(entry).read() + left.pop(entry.name, b"")
             entry.size = len(data)
             new.addfile(entry, io.BytesIO(data))
@@ -75,8 +91,16 @@ def write_variant(archive: Path, target: Path, endings: Mapping[str, str]) -> Pa
 def install(machine: Machine, archive: Path, options: str = "", *, check: bool = True) -> str:
     """Run the install script with this program, and return what it prints."""
     machine.copy(archive, "/root")
-    (machine.root / "root/install").write_text(script())
+    # A release is installed by its own script, which knows that version's layout.
+    released = archive.with_suffix(".sh")
+    (machine.root / "root/install").write_text(released.read_text() if released.exists() else script())
     return machine.shell(f"sh install --program /root/{archive.name} {options} 2>&1", check=check)
+
+
+def read_daemon_python(machine: Machine) -> str:
+    """Return the version of the Python that runs a machine's daemon, such as "3.11"."""
+    version = "import sys; print(*sys.version_info[:2], sep='.')"
+    return machine.shell(f'$(readlink /proc/$(systemctl show -P MainPID hivemind)/exe) -c "{version}"')
 
 
 @contextmanager

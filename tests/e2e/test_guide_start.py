@@ -1,7 +1,7 @@
 """Tests the first three guides and the backup guides on fresh machines with systemd, Docker and default settings.
 
-The machines reach no other network. So they find the libraries in a folder and the images in their engines, and the
-domains end with `.test`, for which the cluster signs the certificates itself.
+The machines reach no other network. So they find Python and the libraries in a folder and the images in their engines,
+and the domains end with `.test`, for which the cluster signs the certificates itself.
 """
 
 import os
@@ -12,20 +12,21 @@ import pytest
 
 from runtime.engine.cgroups import Cgroups
 from runtime.volumes.pool import loop_device
+from tests.e2e.installed import read_daemon_python
 from tests.e2e.installing import ROOT, pinned
 from tests.e2e.machine_reader import MachineReader
 from tests.hivemind.manual.followed import pages
 from tests.hivemind.manual.shell import blocks
 from tests.lab.commands import LabError
 from tests.lab.debian import DebianLab, why_no_debian
-from tests.lab.platforms import copy_newest_pip, install_newest, list_newest_folders
+from tests.lab.platforms import install_newest, list_newest_folders
 from tests.support import postgres_images
 from tests.support.garage import serve_garage, why_no_garage
 from tests.support.history import require_commit
 from tests.support.images import BUSYBOX_IMAGE, busybox_archive
 from tests.support.program_images import NGINX_IMAGE, nginx_archive
 from tests.support.waiting import wait_until
-from tests.support.wheels import collect_wheels
+from tests.support.wheels import collect_downloads, format_offline_variables
 
 pytestmark = [pytest.mark.lab, pytest.mark.btrfs, pytest.mark.soak, pytest.mark.timeout(1800)]
 (FIRST_SITE,), (MOVE_IN,), (THREE,) = pages(["first-site"]), pages(["move-in"]), pages(["three-machines"])
@@ -51,7 +52,7 @@ def shared(tmp_path_factory):
     folder = tmp_path_factory.mktemp("shared")
     require_commit("HEAD")
     subprocess.run(["git", "clone", "--quiet", "--depth", "1", f"file://{ROOT}", folder / "repository"], check=True)
-    collect_wheels(ROOT, folder / "wheels")
+    collect_downloads(folder / "wheels")
     for number, archive in enumerate((nginx_archive(), postgres_images.make_archive(MAJOR), busybox_archive())):
         (folder / f"image-{number}.tar").write_bytes(archive)
     return folder
@@ -66,7 +67,7 @@ def open_machines(count, shared, *other_folders):
             machine.shell("echo 'Acquire::Retries 0;' >/etc/apt/apt.conf.d/retries")
         words = {
             "REPOSITORY": str(shared / "repository"),
-            "hivemind/scripts/install": f"PIP_NO_INDEX=1 PIP_FIND_LINKS={shared}/wheels hivemind/scripts/install",
+            "hivemind/scripts/install": f"{format_offline_variables(shared / 'wheels')} hivemind/scripts/install",
             "hivemind login": "hivemind login --password $(cat /root/password)",
             "| grep password": "| grep password | awk 'END { print $NF }' | tee /root/password",
             "nginx:1.30": NGINX_IMAGE,
@@ -112,14 +113,14 @@ def test_a_site_grows_from_one_server_to_three_and_survives_a_power_cut(shared):
         reader.follow(FIRST_SITE, "## Clean up")
 
 
-def test_the_quick_start_works_with_the_programs_of_the_newest_servers(shared, tmp_path):
-    collect_wheels(ROOT, shared / "wheels", copy_newest_pip(tmp_path))
+def test_the_quick_start_works_with_the_programs_of_the_newest_servers(shared):
     with open_machines(1, shared, *list_newest_folders()) as (lab, reader):
         install_newest(machine := lab.machine(1))
         reader.follow(FIRST_SITE, end="## Write the compose")
         load_images(machine, shared)
         reader.follow(FIRST_SITE, "## Write the compose", "## Clean up")
-        assert "Python 3.14" in machine.shell("/proc/$(systemctl show -P MainPID hivemind)/exe --version")
+        assert "Python 3.14" in machine.shell("python3 --version")
+        assert read_daemon_python(machine) == "3.15"
         assert "HAProxy version 3.2" in machine.shell("/proc/$(pgrep -nx haproxy)/exe -v")
         assert "uutils" in machine.shell("install --version")
         assert "io.containerd.snapshotter" in machine.shell("docker info")
@@ -139,7 +140,7 @@ def test_a_site_on_a_server_with_1_gb_is_backed_up_and_restored_on_an_empty_one(
             "https://s3.example.com": garage.url,
             "--s3-access-key-id ID": f"--s3-access-key-id {garage.key_id}",
             "s3://backups/prod": "s3://backups/hivemind",
-            "./scripts/install": f"PIP_NO_INDEX=1 PIP_FIND_LINKS={shared}/wheels ./scripts/install",
+            "./scripts/install": f"{format_offline_variables(shared / 'wheels')} ./scripts/install",
         }
         keys = f"echo {garage.secret} >key.txt && echo correct horse battery staple >passphrase.txt"
 

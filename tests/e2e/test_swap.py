@@ -1,6 +1,6 @@
 """Tests in-place version upgrades under a real systemd.
 
-The tests share one cluster, which starts on the last release.
+The tests share one cluster, which starts on the last release and on Debian 12's Python.
 """
 
 import json
@@ -13,7 +13,15 @@ import pytest
 from consensus.log.feature_levels import LEVEL
 from hivemind.installation.method import FOLDER
 from hivemind.installation.services import BEGIN_SWAP, INSTALLATION
-from tests.e2e.installed import install, make_startup_fault, open_cluster, pack_checkout, pack_release, write_variant
+from tests.e2e.installed import (
+    install,
+    make_startup_fault,
+    open_cluster,
+    pack_checkout,
+    pack_release,
+    read_daemon_python,
+    write_variant,
+)
 from tests.lab.commands import LabError
 from tests.support.released import LAST_LEVEL, LAST_RELEASE
 from tests.support.waiting import wait_until
@@ -93,9 +101,11 @@ def wait_for_end(machine):
     return call_daemon_service(machine, INSTALLATION)
 
 
-def test_the_script_upgrades_a_release(lab, programs):
-    first = lab.machine(1)
-    assert "runs the new version" in install(first, pack_checkout(programs))
+def test_the_script_upgrades_a_release_which_can_be_reinstalled(lab, programs):
+    first, new, old = lab.machine(1), pack_checkout(programs), pack_release(programs, LAST_RELEASE)
+    for archive, python in ((new, "3.15"), (old, "3.11"), (new, "3.15")):
+        assert "runs the new version" in install(first, archive)
+        assert read_daemon_python(first) == python
     found = wait_for_end(first)
     assert (found["method"], found["obstacle"], found["swap"]["state"]) == ("script", "", "confirmed")
     assert found["digest"] == found["swap"]["digest"]
@@ -112,6 +122,7 @@ def test_the_last_node_rolls_back_to_the_release_after_a_late_crash(lab, program
         install(last, crashing)
     last.shell("hivemind wait --nodes 2")
     assert (read_program_and_unit(last), read_level(first), read_level(last)) == (before, LAST_LEVEL, LAST_LEVEL)
+    assert read_daemon_python(last) == "3.11"
     # A daemon that crashes announces no restart, so its replica may have moved.
     wait_until(lambda: count_replicas(lab) == 2, 120, "both replicas", poll_s=0.5)
 
@@ -128,7 +139,17 @@ def test_an_upgrade_continues_after_a_power_cut_and_then_the_feature_level_rises
     wait_until(lambda: read_level(first) == LEVEL, 60, "the new level", poll_s=0.5)
 
 
+def test_a_node_starts_after_its_distribution_has_removed_python(lab):
+    last = lab.machine(2)
+    last.shell("rm -r /usr/bin/python3* /usr/lib/python3* && systemctl restart hivemind")
+    last.shell("hivemind wait --nodes 2 && hivemind run --name other --replicas 2 busybox sleep 3601")
+    assert last.shell("pgrep -cf 'sleep [3]601$'") != "0"
+    assert last.shell("cat /proc/$(systemctl show -P MainPID hivemind)/comm") == "hivemind"
+    assert call_daemon_service(last, INSTALLATION)["obstacle"] == ""
+
+
 def test_a_node_fetches_a_version_that_does_not_start_and_rolls_back(lab, programs):
+    """The node needs no Python of its distribution for that."""
     first, last = lab.machines
     broken = write_variant(pack_checkout(programs), programs / "broken.tar", make_startup_fault(last))
     install(first, broken, "--no-rollback")

@@ -1,20 +1,34 @@
-"""Tests that a new machine downloads the program from a node and verifies that the node belongs to the cluster."""
+"""Tests that a new machine downloads the program from a node and verifies that the node belongs to the cluster.
 
+The node runs from this checkout, so its archive has no interpreter, and the machine downloads one from a mirror.
+"""
+
+import io
 import subprocess
 import sys
+import tarfile
+import zlib
 from pathlib import Path
 
 from hivemind.installation import unpack
 from tests.support.cluster import Cluster, clean_environment
+from tests.support.interpreters import write_conda_mirror
 
 
 def install(folder: Path, source: str, token: str) -> subprocess.CompletedProcess[str]:
     command = [sys.executable, "-I", unpack.__file__, str(folder), source]
-    environment = clean_environment() | {"HIVEMIND_JOIN_TOKEN": token}
+    mirror = folder.with_name("mirror").as_uri()
+    environment = clean_environment() | {"HIVEMIND_JOIN_TOKEN": token, "HIVEMIND_CONDA_CHANNEL": mirror}
     return subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
 
 
+def list_checksums(data: bytes) -> dict[str, int]:
+    with tarfile.open(fileobj=io.BytesIO(data)) as archive:
+        return {entry.name: zlib.crc32(archive.extractfile(entry).read()) for entry in archive if entry.isreg()}
+
+
 def test_a_new_machine_gets_the_version_of_the_node(tmp_path: Path) -> None:
+    write_conda_mirror(tmp_path / "mirror")
     with Cluster(nodes=1, data_dir=tmp_path / "cluster") as cluster, cluster.client(1) as client:
         url, token = cluster.node(1).url, client.get("/api/cluster/token").json()["data"]["token"]
         script = client.get("/install").text
@@ -34,6 +48,9 @@ def test_a_new_machine_gets_the_version_of_the_node(tmp_path: Path) -> None:
         assert install(tmp_path / "new", url, token).stdout == done.stdout
         assert [each.name for each in program.parent.iterdir()] == [program.name]
 
-        again = tmp_path / "again"
-        packed = subprocess.run([program / "bin/python", "-m", "hivemind.installation.program"], capture_output=True)
-        assert unpack.unpack(packed.stdout, again).name == program.name, packed.stderr
+        # The machine passes on the same files, and adds its interpreter.
+        command = [program / "bin/python", "-I", "-m", "hivemind.installation.program"]
+        packed = list_checksums(subprocess.run(command, stdout=subprocess.PIPE, check=True).stdout)
+        without_python = {name: checksum for name, checksum in packed.items() if not name.startswith("python/")}
+        assert without_python == list_checksums(unpack.download(url, token))
+        assert "python/bin/python3.15" in packed

@@ -15,8 +15,6 @@ from pathlib import Path
 
 from tests.lab.commands import run
 
-PYTHON = "3.13"
-"""The version of the system's Python."""
 ENVIRONMENT = ("PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/root", "LANG=C.UTF-8")
 _RECIPE = 1
 """To be increased when the making of a root changes, so that cached directories are not used any more."""

@@ -2,8 +2,10 @@
 
 import json
 import shutil
+import sys
 from pathlib import Path
 
+from tests.lab.commands import run
 from tests.lab.debian import Machine
 from tests.lab.engines import RELEASES, copy_program, unpack_package
 
@@ -12,6 +14,12 @@ _DOCKER_UNIT = (
     "[Service]\nExecStart=\nExecStart=/usr/local/bin/dockerd -H fd:// --containerd=/run/containerd/containerd.sock\n"
 )
 _CONTAINERD_UNIT = "[Service]\nExecStart=\nExecStart=/usr/local/bin/containerd\n"
+_DOWNLOAD_FOR_ARM64 = """
+import pathlib, platform, sys
+from hivemind.installation import interpreter
+platform.machine = lambda: "aarch64"
+interpreter.download(pathlib.Path(sys.argv[1]))
+"""
 
 
 def _unpack_newest() -> Path:
@@ -21,12 +29,6 @@ def _unpack_newest() -> Path:
 def list_newest_folders() -> list[Path]:
     """Return the folders that a machine must share for `install_newest`."""
     return [_unpack_newest(), *filter(None, [_DOCKER.root()])]
-
-
-def copy_newest_pip(prefix: Path) -> list[Path]:
-    """Return the command of a pip with Python 3.14, which gets other wheels and releases than this Python."""
-    packages = _unpack_newest()
-    return [_copy_python(packages, "python3.14", prefix), next(packages.glob("usr/share/python-wheels/pip-*")) / "pip"]
 
 
 def install_newest(machine: Machine) -> None:
@@ -53,9 +55,10 @@ def install_newest(machine: Machine) -> None:
     machine.shell("apt-get install -y --no-install-recommends docker.io")
 
 
-def copy_arm64_python(prefix: Path) -> Path:
-    """Return a Python for arm64 below `prefix`. It runs only after the words of `make_arm64_launcher`."""
-    return _copy_python(unpack_package("trixie", "python3", "libstdc++6", architecture="arm64"), "python3.13", prefix)
+def download_arm64_python(prefix: Path) -> Path:
+    """Return the private interpreter for arm64 in `prefix`. It runs only after the words of `make_arm64_launcher`."""
+    run([*make_arm64_launcher(), sys.executable, "-c", _DOWNLOAD_FOR_ARM64, prefix])
+    return prefix / "bin/python3"
 
 
 def make_arm64_launcher() -> list[str]:
@@ -67,7 +70,9 @@ def make_arm64_launcher() -> list[str]:
     rule = (qemu / "usr/share/qemu/binfmt.d/qemu-aarch64.conf").read_text().replace(":/usr/", f":{qemu}/usr/")
     script = f'mount -t binfmt_misc none {formats} && printf %s "$0" >{formats}/register && exec "$@"'
     as_user = ("unshare", "--map-user=1000", "--map-group=1000")
-    return ["unshare", "--map-root-user", "--mount", "sh", "-c", script, rule, *as_user]
+    libraries = unpack_package("trixie", "libstdc++6", architecture="arm64") / "usr"
+    variables = ("env", f"QEMU_LD_PREFIX={libraries}")
+    return ["unshare", "--map-root-user", "--mount", "sh", "-c", script, rule, *as_user, *variables]
 
 
 def _copy_python(packages: Path, name: str, prefix: Path) -> Path:

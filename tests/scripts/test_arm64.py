@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from tests.lab.engines import why_no_releases
-from tests.lab.platforms import copy_arm64_python, make_arm64_launcher
+from tests.lab.platforms import download_arm64_python, make_arm64_launcher
 from tests.tidy.sources import ROOT
 
-pytestmark = [pytest.mark.soak, pytest.mark.needs("root", "unshare", "patchelf")]
+pytestmark = [pytest.mark.soak, pytest.mark.needs("root", "unshare")]
 
 
 def test_the_default_tests_pass_on_arm64(tmp_path: Path) -> None:
@@ -21,7 +21,7 @@ def test_the_default_tests_pass_on_arm64(tmp_path: Path) -> None:
     def run(*argv: str | Path) -> None:
         subprocess.run([*launcher, *argv], cwd=ROOT, check=True)
 
-    run(copy_arm64_python(tmp_path / "python"), "-m", "venv", "--without-pip", tmp_path / "venv")
+    run(download_arm64_python(tmp_path / "python"), "-m", "venv", "--without-pip", tmp_path / "venv")
     run(python, "-c", "import platform; assert platform.machine() == 'aarch64'")
     uv, options = (sys.executable, "-m", "uv"), ("--quiet", "--native-tls", "--no-build-isolation", "--python", python)
     for lock in ("scripts/locks/build.txt", "scripts/requirements.txt"):

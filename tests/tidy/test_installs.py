@@ -27,7 +27,6 @@ WITHOUT_HASHES = {
     },
     "scripts/vendor_js": {"npm pack": "the script checks the archive's hash"},
     "scripts/bench/state_maps.py": {"pip install immutables": "a message"},
-    "tests/e2e/test_install_from_clone.py": {"uv tool install": "a line of the manual, which runs with --no-index"},
     "tests/hivemind/manual/followed.py": {"uv tool install": "a line of the manual"},
     "tests/hivemind/upgrade/test_upgrade_plan.py": {"uv tool install": "a message"},
     "tests/integration/test_generated_builds.py": {"npm install": "runs in an image that is offline"},
