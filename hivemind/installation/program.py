@@ -92,14 +92,19 @@ def pack(out: IO[bytes], interpreter: Path | None = None) -> None:
         tarfile.open(fileobj=packed, mode="w") as archive,
     ):
         _add(archive, "about.json", json.dumps(about).encode(), executable=False)
-        for name, path in sorted(files.items()):
+        for name in sorted([*files, *made], key=_order_for_unpacking):
+            if name in made:
+                _add(archive, name, made[name], executable=False)
             # Other links lead out of their folder, such as those into an installer's cache.
-            if name.startswith("python/") and path.is_symlink():
-                _add_link(archive, name, path.readlink())
+            elif name.startswith("python/") and files[name].is_symlink():
+                _add_link(archive, name, files[name].readlink())
             else:
-                _add(archive, name, path.read_bytes(), executable=bool(path.stat().st_mode & 0o100))
-        for name, data in sorted(made.items()):
-            _add(archive, name, data, executable=False)
+                _add(archive, name, files[name].read_bytes(), executable=bool(files[name].stat().st_mode & 0o100))
+
+
+def _order_for_unpacking(name: str) -> tuple[int, str]:
+    """Sort the folders as `unpack` reads them, because each step back decompresses the archive again."""
+    return ("python", "program", "libraries").index(name.partition("/")[0]), name
 
 
 def _add(archive: tarfile.TarFile, name: str, data: bytes, *, executable: bool) -> None:

@@ -289,15 +289,14 @@ def _about(archive: tarfile.TarFile) -> dict[str, Any]:
 
 def _extract(archive: tarfile.TarFile, top: str, new: Path, place: Path) -> None:
     """Write the archive's folder `top` to `place` in the new version's folder."""
-    current = new.parent / "current"
+    target, current = new / place, new.parent / "current" / place
     for entry in archive:
-        path = PurePosixPath(entry.name)
-        if path.parts[:1] != (top,):
+        first, _, name = entry.name.partition("/")
+        if first != top:
             continue
-        if ".." in path.parts:
+        if name.startswith("/") or ".." in name.split("/"):
             raise ValueError(f"it has {entry.name!r}")
-        name = place / path.relative_to(top)
-        _write(archive, entry, new / name, current / name)
+        _write(archive, entry, target / name, current / name)
 
 
 def _write(archive: tarfile.TarFile, entry: tarfile.TarInfo, target: Path, old: Path | None) -> None:
