@@ -3,7 +3,8 @@
 The records are untrusted, because earlier versions let users write them directly.
 """
 
-import zstandard
+import io
+from compression import zstd
 
 from consensus.encoding.expansion_limits import MAX_BYTES, ExpansionBudget
 
@@ -11,11 +12,11 @@ _CHUNK_BYTES = 64 * 1024
 
 
 def decompress(data: bytes) -> bytearray:
-    """Decompress `data`. Raises TooLarge if it exceeds the limit, or zstandard.ZstdError."""
+    """Decompress `data`. Raises TooLarge if it exceeds the limit, ZstdError, or EOFError if it is truncated."""
     # Allow twice the usual limit, since a Helm revision holds both the rendered objects and the values.
     allowance, plain = ExpansionBudget("compressed records", max_bytes=2 * MAX_BYTES), bytearray()
-    reader = zstandard.ZstdDecompressor().stream_reader(data)
-    while piece := reader.read(_CHUNK_BYTES):
-        allowance.spend(size=len(piece))
-        plain += piece
+    with zstd.ZstdFile(io.BytesIO(data)) as reader:
+        while piece := reader.read(_CHUNK_BYTES):
+            allowance.spend(size=len(piece))
+            plain += piece
     return plain

@@ -1,9 +1,9 @@
 """Compresses large responses for clients that accept it (RFC 9110, 12.5.3; zstd: RFC 8878)."""
 
 import gzip
+from compression import zstd
 
 import trio
-import zstandard
 
 MIN_BYTES = 1024
 THREAD_BYTES = 256 * 1024
@@ -42,5 +42,5 @@ async def compress(body: bytes, coding: str) -> bytes:
 
 def compress_sync(body: bytes, coding: str) -> bytes:
     if coding == "zstd":
-        return zstandard.ZstdCompressor(level=1).compress(body)
+        return zstd.compress(body, level=1)
     return gzip.compress(body, compresslevel=1, mtime=0)

@@ -10,13 +10,13 @@ import gzip
 import io
 import tarfile
 from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Iterator, Sequence
+from compression import zstd
 from contextlib import aclosing
 from functools import partial
 from typing import IO, BinaryIO, cast
 
 import msgspec
 import trio
-import zstandard
 from msgspec import Struct
 
 from consensus.model.recovery_point import SavedImage
@@ -137,7 +137,7 @@ def _decompress(layer: IO[bytes]) -> Iterator[bytes]:
         plain = cast(BinaryIO, gzip.GzipFile(fileobj=plain, mode="rb"))
     elif start.startswith(_ZSTD):
         # The format zstd:chunked has a frame for each file.
-        plain = zstandard.ZstdDecompressor().stream_reader(plain, read_across_frames=True, closefd=False)
+        plain = cast(BinaryIO, zstd.ZstdFile(plain))
     yield from iter(partial(plain.read, CHUNK_BYTES), b"")
 
 

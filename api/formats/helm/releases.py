@@ -2,10 +2,10 @@
 
 import base64
 from collections.abc import Iterator
+from compression import zstd
 from typing import Any
 
 import msgspec
-import zstandard
 from msgspec import Struct
 
 from api.deploy_engine.model.decrypted import DecryptedValue, assign_variable_names
@@ -179,6 +179,6 @@ def plan_release_write(
         "description": progress.message,
     }
     if is_new:
-        value = base64.b64encode(zstandard.compress(msgspec.msgpack.encode(revision))).decode()
+        value = base64.b64encode(zstd.compress(msgspec.msgpack.encode(revision))).decode()
         content |= {"value": value, "encoding": "base64"}
     return plan_secret_write(before, namespace, RELEASE_PREFIX + release, content)

@@ -5,9 +5,9 @@ The record is stored as a secret in the stack's namespace, and survives `stack r
 
 import hashlib
 import re
+from compression import zstd
 
 import msgspec
-import zstandard
 from msgspec import Struct
 from msgspec.structs import replace
 
@@ -127,9 +127,9 @@ def load_install_record(call: Call, stack: str) -> InstallRecord | None:
     if value is None:
         return None
     try:
-        reader = zstandard.ZstdDecompressor().stream_reader(value)
-        return msgspec.msgpack.decode(reader.read(64 * MAX_BYTES), type=InstallRecord)
-    except zstandard.ZstdError, msgspec.DecodeError:
+        plain = zstd.ZstdDecompressor().decompress(value, max_length=64 * MAX_BYTES)
+        return msgspec.msgpack.decode(plain, type=InstallRecord)
+    except zstd.ZstdError, msgspec.DecodeError:
         raise Conflict(
             f"secret {stack}/{TEMPLATE_SECRET} is not the record of a template: delete it, or choose another name"
         ) from None
@@ -140,7 +140,7 @@ def plan_install_record_write(call: Call, stack: str, record: InstallRecord) -> 
 
     The result is empty if the same record is already stored. Raises InvalidRequest.
     """
-    value = zstandard.compress(msgspec.msgpack.encode(record))
+    value = zstd.compress(msgspec.msgpack.encode(record))
     if len(value) > MAX_BYTES:
         raise InvalidRequest(f"template: expected files of at most {MAX_BYTES // 1024} KiB when compressed")
     return plan_stack_secret_write(call, stack, TEMPLATE_SECRET, value, "The template that the stack is from")

@@ -6,12 +6,12 @@ internet access.
 
 import tempfile
 from collections.abc import Mapping
+from compression import zstd
 from pathlib import Path
 from urllib.parse import quote
 
 import msgspec
 import trio
-import zstandard
 from msgspec.structs import replace
 
 from api.deps import Deps
@@ -193,14 +193,14 @@ def _read_git_credentials(call: Call, secret: str) -> str:
 
 def _compress_source_files(files: Mapping[str, str], field: str) -> bytes:
     data = msgspec.msgpack.encode(files)
-    if len(data) > MAX_SOURCE_BYTES or len(packed := zstandard.compress(data, 9)) > _MAX_PACKED_BYTES:
+    if len(data) > MAX_SOURCE_BYTES or len(packed := zstd.compress(data, 9)) > _MAX_PACKED_BYTES:
         limits = f"{MAX_SOURCE_BYTES >> 20} MiB of templates, and {_MAX_PACKED_BYTES >> 20} MiB when compressed"
         raise InvalidRequest(f"{field}: expected at most {limits}")
     return packed
 
 
 def decompress_source_files(source: CatalogSource) -> dict[str, str]:
-    return msgspec.msgpack.decode(zstandard.decompress(source.files), type=dict[str, str])
+    return msgspec.msgpack.decode(zstd.decompress(source.files), type=dict[str, str])
 
 
 def _load_source_templates(source: CatalogSource) -> list[Template]:

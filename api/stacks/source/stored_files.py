@@ -5,10 +5,10 @@ The files may contain passwords, so they are stored as a secret in the stack's n
 
 import base64
 from collections.abc import Collection, Mapping
+from compression import zstd
 
 import msgspec
 import trio
-import zstandard
 from msgspec.structs import replace
 
 from api.deploy_engine.model.secret_substitution import make_secret_variable_mount, map_secret_references
@@ -205,7 +205,7 @@ def is_generated_compose_file(value: bytes) -> bool:
 
 
 def _compress_files(files: ComposeFiles) -> bytes:
-    return zstandard.compress(msgspec.msgpack.encode(files))
+    return zstd.compress(msgspec.msgpack.encode(files))
 
 
 def decompress_files(value: bytes) -> ComposeFiles:

@@ -8,25 +8,26 @@ A bucket that refuses deletions may also refuse overwrites. There, each list is 
 highest number is current.
 """
 
+import io
 import math
 import re
 from collections.abc import Collection, Iterable, Sequence
+from compression import zstd
 from contextlib import suppress
 from datetime import UTC, datetime
 
 import msgspec
 import trio
 from msgspec import Struct
-lazy import zstandard
 
 from consensus.model.cluster import Cluster
 from consensus.replica import snapshot
 from runtime.backups.clusters.state_order import SavedStatePosition, sort_state_times_by_write_order
-from runtime.backups.repository.encrypted_store import EncryptedStore
 from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.object_names import STATE_TIME_FORMAT, make_state_name
 from runtime.backups.repository.repository import Repository
 from runtime.stores.store import StoreError
+lazy from runtime.backups.repository.encrypted_store import EncryptedStore
 
 _FOLDER = "state"
 _LINEAGE = "lineage"
@@ -80,18 +81,19 @@ class UnknownFormat(StoreError):
 
 def compress(pieces: Iterable[bytes]) -> bytes:
     """Compress the chunks into one zstd frame. Blocks."""
-    compressor = zstandard.ZstdCompressor().compressobj()
+    compressor = zstd.ZstdCompressor()
     return b"".join([*map(compressor.compress, pieces), compressor.flush()])
 
 
 def _decode(data: bytes) -> tuple[SavedState, snapshot.StateSnapshot]:
     saved, plain = msgspec.msgpack.decode(data, type=SavedState), bytearray()
     try:
-        for piece in zstandard.ZstdDecompressor().read_to_iter(saved.compressed):
-            plain += piece
-            if len(plain) > _MAX_BYTES:
-                raise ValueError(f"it has more than {_MAX_BYTES} bytes")
-    except zstandard.ZstdError as error:
+        with zstd.ZstdFile(io.BytesIO(saved.compressed)) as reader:
+            while chunk := reader.read1():
+                plain += chunk
+                if len(plain) > _MAX_BYTES:
+                    raise ValueError(f"it has more than {_MAX_BYTES} bytes")
+    except (zstd.ZstdError, EOFError) as error:
         raise ValueError(str(error)) from error
     return saved, snapshot.decode(memoryview(plain))
 

@@ -16,13 +16,13 @@ the folder `layers`.
 import hashlib
 import re
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Iterable
+from compression import zstd
 from contextlib import aclosing, suppress
 from functools import partial
 from typing import Protocol, Self
 
 import structlog
 import trio
-import zstandard
 
 from consensus.model.recovery_point import RecoveryPoint
 from runtime.backups.repository.encrypted_store import MAX_OBJECT_BYTES, EncryptedStore
@@ -441,14 +441,14 @@ def _make_unsplit_marker_name(digest: str) -> str:
 
 
 def _compress(data: bytes) -> bytes:
-    return zstandard.ZstdCompressor(level=3).compress(data)
+    return zstd.compress(data, level=3)
 
 
 def _decompress_verified(packed: bytes, digest: str) -> bytes | None:
     """Decompress a part, or return None if the result does not match the digest."""
     try:
-        data = zstandard.ZstdDecompressor().stream_reader(packed).read(_MAX_OBJECT_BYTES)
-    except zstandard.ZstdError:
+        data = zstd.ZstdDecompressor().decompress(packed, max_length=_MAX_OBJECT_BYTES)
+    except zstd.ZstdError:
         return None
     return data if compute_digest(data) == digest else None
 

@@ -9,22 +9,22 @@ import secrets
 import shutil
 import time
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
+from compression import zstd
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager
 from functools import partial
 from pathlib import Path
 from typing import IO
 
 import trio
-import zstandard
 from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus.model.recovery_point import BackupDataReference, BlockObjectUsage
-from runtime.backups.repository.encrypted_store import EncryptedStore
 from runtime.backups.repository.errors import ObjectLost, RepositoryDamaged
 from runtime.volumes.archives.archive import CHUNK_BYTES, ArchiveError, contents, write_archive
 from runtime.volumes.backups.increment_format import BackupIndexReader, IncrementalBackupWriter, rebuild_tar
 from runtime.volumes.thread_streams import iterate_in_thread, open_chunks_as_file, produce_in_thread, read_ahead
+lazy from runtime.backups.repository.encrypted_store import EncryptedStore
 
 Progress = Callable[[int], object]
 """A callback that is called in a worker thread with the number of file bytes processed since the last call."""
@@ -210,8 +210,7 @@ async def read_backup_as_tar(
         blocks: dict[str, Iterator[bytes]] = {}
         for source in data.sources:
             packed = open_chunks_as_file(await stack.enter_async_context(store.read_blocking(source.name)))
-            # This decompressor does not detect truncation, but the encryption and the block digests do.
-            plain = zstandard.ZstdDecompressor().stream_reader(packed)
+            plain = zstd.ZstdFile(packed)
             if 3 * source.used_bytes > sum(each.used_bytes for each in data.sources):
                 ahead = read_ahead(iter(partial(plain.read, 4 * CHUNK_BYTES), b""))
                 blocks[source.name] = await stack.enter_async_context(ahead)

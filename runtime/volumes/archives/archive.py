@@ -11,11 +11,10 @@ import stat
 import tarfile
 import zlib
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from compression import zstd
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import IO, BinaryIO, cast
-
-import zstandard
+from typing import IO, BinaryIO, Self, cast
 
 from consensus.model.migration_record import MigrationRecords
 from runtime.portable_files import count_hole_bytes
@@ -36,10 +35,6 @@ DUMP_MARKS: Mapping[Compression, bytes] = {
 INDEX_MARK = b"hivemind-index-1\n"
 """The prefix of an incremental backup's index, after decompression."""
 MakeWriter = Callable[[str, Callable[[bytes], object]], TarWriter]
-_DECOMPRESS_STEP_BYTES = 1024
-"""How many compressed zstd bytes are decompressed at a time. Kept small because 4 bytes can expand to 128 KiB of
-zeros.
-"""
 
 
 class ArchiveError(Exception):
@@ -54,7 +49,6 @@ def contents(root: Path) -> VolumeContents:
     size_bytes = files = 0
     seen: set[tuple[int, int]] = set()
     folders = [str(root)]
-    # Not os.walk, which fails at about 1,000 levels before Python 3.12.
     while folders:
         with suppress(FileNotFoundError, NotADirectoryError), os.scandir(folders.pop()) as entries:
             for entry in entries:
@@ -216,15 +210,14 @@ def translate_archive_errors() -> Iterator[None]:
         yield
     except UnsafeMember as error:
         raise ArchiveError(str(error)) from error
-    except (tarfile.TarError, EOFError, zlib.error, zstandard.ZstdError, gzip.BadGzipFile) as error:
+    except (tarfile.TarError, EOFError, zlib.error, zstd.ZstdError, gzip.BadGzipFile) as error:
         raise ArchiveError(f"incomplete archive: {error}") from error
 
 
 def open_compressor(sink: BinaryIO, compression: Compression) -> IO[bytes]:
     """Return a file that compresses into `sink`, with a checksum. Closing it leaves `sink` open."""
     if compression == "zstd":
-        writer = zstandard.ZstdCompressor(level=3, write_checksum=True).stream_writer(sink, closefd=False)
-        return cast(IO[bytes], writer)
+        return cast(IO[bytes], _ZstdWriter(sink))
     return cast(IO[bytes], gzip.GzipFile(fileobj=sink, mode="wb", compresslevel=_GZIP_LEVEL, mtime=0))
 
 
@@ -274,29 +267,51 @@ class _ChunkBuffer:
             self._write(data)
 
 
+class _ZstdWriter:
+    """Writes a single zstd frame with a checksum.
+
+    `ZstdFile` would write no frame for empty input, and would complete an abandoned frame when it is garbage-collected.
+    """
+
+    def __init__(self, sink: BinaryIO) -> None:
+        self._sink = sink
+        self._frame = zstd.ZstdCompressor(options={zstd.CompressionParameter.checksum_flag: True})
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def write(self, data: bytes) -> int:
+        if packed := self._frame.compress(data):
+            self._sink.write(packed)
+        return len(data)
+
+    def close(self) -> None:
+        """End the frame. Call this only once."""
+        self._sink.write(self._frame.flush())
+
+
 class _ZstdReader:
-    """Reads a single zstd frame, and rejects data after it. zstandard's own reader does not notice truncated frames."""
+    """Reads a single zstd frame, and rejects data after it. `ZstdFile` would accept further frames."""
 
     def __init__(self, inner: PeekableReader) -> None:
         self._inner = inner
-        self._frame = zstandard.ZstdDecompressor().decompressobj()
-        self._packed = memoryview(b"")
-        self._plain = bytearray()
+        self._frame = zstd.ZstdDecompressor()
 
     def read(self, size: int) -> bytes:
-        """Return up to `size` bytes, or b"" at the end. Raises EOFError or zstandard.ZstdError."""
-        while len(self._plain) < size and not self._frame.eof:
-            if not self._packed:
-                self._packed = memoryview(self._inner.read(CHUNK_BYTES))
-            if not self._packed:
+        """Return up to `size` bytes, or b"" at the end. Raises EOFError or zstd.ZstdError."""
+        chunks = []
+        while size > 0 and not self._frame.eof:
+            packed = b""
+            if self._frame.needs_input and not (packed := self._inner.read(CHUNK_BYTES)):
                 raise EOFError("the zstd frame is truncated")
-            self._plain += self._frame.decompress(self._packed[:_DECOMPRESS_STEP_BYTES])
-            self._packed = self._packed[_DECOMPRESS_STEP_BYTES:]
-        if self._frame.eof and (self._frame.unused_data or self._packed or self._inner.read(1)):
+            chunks.append(self._frame.decompress(packed, max_length=size))
+            size -= len(chunks[-1])
+        if self._frame.eof and (self._frame.unused_data or self._inner.read(1)):
             raise EOFError("there is data after the end of the zstd frame")
-        plain = bytes(self._plain[:size])
-        del self._plain[:size]
-        return plain
+        return b"".join(chunks)
 
 
 class PeekableReader:

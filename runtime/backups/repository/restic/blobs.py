@@ -6,7 +6,6 @@ from pathlib import Path
 
 import structlog
 import trio
-import zstandard
 
 from runtime.backups.repository.restic.crypto import Corrupt, compute_content_id
 from runtime.backups.repository.restic.index import BlobIndex, BlobLocation, BlobUsage, Pack, run_index_call_in_thread
@@ -165,11 +164,11 @@ class BlobStore(Catalog):
         tried: set[tuple[bytes, Pack]] = set()
 
         def decode(group: list[BlobLocation], data: bytes) -> bool:
-            decompressor, is_intact = zstandard.ZstdDecompressor(), True
+            is_intact = True
             for place in group:
                 sealed = memoryview(data)[place.offset - group[0].offset :][: place.length]
                 try:
-                    pieces = decompress_blob(self.store.key.open(sealed), place.size, decompressor)
+                    pieces = decompress_blob(self.store.key.open(sealed), place.size)
                     plain = b"" if is_sealed else b"".join(pieces)
                     verify_content_id(place.blob_id, pieces if is_sealed else [plain])
                     found[place.key] = place, bytes(sealed) if is_sealed else plain
@@ -331,7 +330,7 @@ def _decompress_tree(packed: bytes, size: int) -> Iterable[bytes]:
 
     Otherwise every open level of a deep tree would keep a decompressor alive.
     """
-    pieces = decompress_blob(packed, size, zstandard.ZstdDecompressor())
+    pieces = decompress_blob(packed, size)
     return list(pieces) if size < _SMALL_TREE_BYTES else pieces
 
 

@@ -3,10 +3,10 @@
 import hashlib
 import os
 import threading
+from compression import zstd
 from typing import Annotated
 
 import msgspec
-import zstandard
 from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from cryptography.hazmat.primitives.poly1305 import Poly1305
@@ -98,20 +98,16 @@ class Key:
         return self._cipher.apply(nonce, encrypted)
 
     def encrypt_json(self, value: object) -> bytes:
-        return self._encrypt_with_derived_nonce(
-            _COMPRESSED + zstandard.ZstdCompressor().compress(msgspec.json.encode(value))
-        )
+        return self._encrypt_with_derived_nonce(_COMPRESSED + zstd.compress(msgspec.json.encode(value)))
 
     def decrypt_json[T](self, sealed: bytes, kind: type[T]) -> T:
         """Decrypt, decompress and decode a JSON file. Raises Corrupt."""
         plain = self.open(sealed)
         try:
             if plain.startswith(_COMPRESSED):
-                reader = zstandard.ZstdDecompressor().stream_reader(plain[1:])
-                pieces = (reader.read(1 << 20) for _ in range(_MAX_JSON_BYTES >> 20))
-                plain = b"".join(iter(lambda: next(pieces, b""), b""))
+                plain = zstd.ZstdDecompressor().decompress(plain[1:], max_length=_MAX_JSON_BYTES)
             return msgspec.json.decode(plain, type=kind)
-        except (zstandard.ZstdError, msgspec.DecodeError, UnicodeError, RecursionError) as error:
+        except (zstd.ZstdError, msgspec.DecodeError, UnicodeError, RecursionError) as error:
             raise Corrupt from error
 
     def encrypt_json_deterministically(self, value: object) -> bytes:

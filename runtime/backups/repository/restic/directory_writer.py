@@ -8,10 +8,10 @@ within a file.
 import os
 import stat
 from collections.abc import Callable, Iterator, Mapping
+from compression import zstd
 from contextlib import suppress
 
 import trio
-import zstandard
 from cryptography.hazmat.primitives.poly1305 import Poly1305
 from msgspec import Struct
 
@@ -78,7 +78,7 @@ class BlobWriter:
         self.pending, self.has_repaired = set[bytes](), False
         self._index, self._key = blobs.index, blobs.store.key
         self._data, self._trees = PackBuilder(self._key, "data", emit), PackBuilder(self._key, "tree", emit)
-        self._compressor = zstandard.ZstdCompressor()
+        self._compressor = zstd.ZstdCompressor()
 
     def has(self, kind: Kind, blob_id: str) -> bool:
         if (key := make_blob_key(kind, blob_id)) in self.pending:
@@ -104,7 +104,7 @@ class BlobWriter:
     def add_data(self, data: bytes | memoryview) -> str:
         if not self.has("data", blob_id := compute_content_id(data)):
             self.pending.add(make_blob_key("data", blob_id))
-            packed = self._compressor.compress(data)
+            packed = self._compressor.compress(data, zstd.ZstdCompressor.FLUSH_FRAME)
             is_smaller = len(packed) < len(data)
             self._data.add(blob_id, self._key.encrypt(packed if is_smaller else data), len(data) if is_smaller else 0)
         return blob_id

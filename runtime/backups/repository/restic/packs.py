@@ -7,10 +7,10 @@ import hashlib
 import io
 import struct
 from collections.abc import Callable, Iterable, Sequence
+from compression import zstd
 from functools import lru_cache
 from typing import Annotated, Literal
 
-import zstandard
 from msgspec import Meta, Struct
 
 from runtime.backups.repository.restic.crypto import OVERHEAD_BYTES, Corrupt, Id, Key, compute_content_id
@@ -100,17 +100,17 @@ def decode_header(key: Key, sealed: bytes) -> list[PackBlobEntry]:
     return blobs
 
 
-def decompress_blob(packed: bytes, size: int, decompressor: zstandard.ZstdDecompressor) -> Iterable[bytes]:
+def decompress_blob(packed: bytes, size: int) -> Iterable[bytes]:
     """Yield the decompressed chunks of a decrypted blob whose `uncompressed_length` is `size`. Raises Corrupt."""
     if not size:
         yield packed
         return
+    frame = zstd.ZstdDecompressor()
     try:
-        reader = decompressor.stream_reader(packed)
-        while size and (piece := reader.read(min(size, 1 << 20))):
-            size -= len(piece)
+        while size and not frame.eof and (piece := frame.decompress(packed, max_length=min(size, 1 << 20))):
+            packed, size = b"", size - len(piece)
             yield piece
-    except zstandard.ZstdError as error:
+    except zstd.ZstdError as error:
         raise Corrupt from error
     if size:
         raise Corrupt

@@ -8,12 +8,12 @@ import os
 import re
 import stat
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from compression import zstd
 from datetime import datetime, timedelta
 from functools import lru_cache
-from typing import Annotated, Any
+from typing import Annotated
 
 import msgspec
-import zstandard
 from msgspec import Meta, Struct
 
 from runtime.backups.repository.restic.crypto import Corrupt, Id
@@ -185,13 +185,13 @@ class TreeBuilder:
     def __init__(self) -> None:
         self._plain, self._separator, self._size = bytearray(_START), b"", 0
         self._checksum, self._packed = hashlib.sha256(), bytearray()
-        self._stream: Any = None
+        self._stream: zstd.ZstdCompressor | None = None
 
     def add(self, node: TreeEntry) -> None:
         self._plain += b"%s%s\n" % (self._separator, _ENCODER.encode(node))
         self._separator = b","
         if len(self._plain) > _BUFFERED_BYTES:
-            self._stream = self._stream or zstandard.ZstdCompressor().compressobj()
+            self._stream = self._stream or zstd.ZstdCompressor()
             self._packed += self._stream.compress(self._drain_buffer())
 
     def _drain_buffer(self) -> bytearray:
@@ -200,11 +200,11 @@ class TreeBuilder:
         self._size += len(plain)
         return plain
 
-    def finish(self, compressor: zstandard.ZstdCompressor) -> tuple[str, bytes, int]:
+    def finish(self, compressor: zstd.ZstdCompressor) -> tuple[str, bytes, int]:
         """Return the tree's id, its compressed form, and its uncompressed size."""
         self._plain += _END
         if self._stream is None:
-            packed = compressor.compress(self._drain_buffer())
+            packed = compressor.compress(self._drain_buffer(), compressor.FLUSH_FRAME)
         else:
             packed = b"".join((self._packed, self._stream.compress(self._drain_buffer()), self._stream.flush()))
         return self._checksum.hexdigest(), packed, self._size
