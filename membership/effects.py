@@ -1,7 +1,5 @@
 """Effects returned by the SWIM state machine, `Swim.handle`. The driver or a simulator performs them."""
 
-from typing import TypeAlias
-
 from msgspec import Struct
 
 from membership.member import Address, Member, MemberState
@@ -41,7 +39,7 @@ class ProbeExchange(Struct, frozen=True):
     sequence: int
 
 
-ExchangeToken: TypeAlias = JoinExchange | SyncExchange | ProbeExchange
+type ExchangeToken = JoinExchange | SyncExchange | ProbeExchange
 
 
 class Exchange(Struct, frozen=True):
@@ -111,9 +109,7 @@ class UserEventHeard(Struct, frozen=True):
     event: UserEvent
 
 
-Change: TypeAlias = MemberChanged | MemberReaped | MemberConflict | VitalsChanged | UserEventHeard
+type Change = MemberChanged | MemberReaped | MemberConflict | VitalsChanged | UserEventHeard
 """The effects that the driver passes to subscribers."""
 
-Effect: TypeAlias = (
-    Send | StartTimer | Exchange | AnswerExchange | JoinOutcome | LeaveSpread | ReserveIncarnations | Change
-)
+type Effect = Send | StartTimer | Exchange | AnswerExchange | JoinOutcome | LeaveSpread | ReserveIncarnations | Change

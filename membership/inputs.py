@@ -1,7 +1,6 @@
 """Inputs to the SWIM state machine, `Swim.handle`: packets, timers and application calls."""
 
 from collections.abc import Sequence
-from typing import TypeAlias
 
 from msgspec import Struct
 
@@ -95,7 +94,7 @@ class ExchangeFailed(Struct, frozen=True):
 SayEvent = SendEvent
 """Backward-compatible alias from version 0.2.0."""
 
-Input: TypeAlias = (
+type Input = (
     Start
     | PacketReceived
     | TimerFired

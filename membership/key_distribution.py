@@ -8,7 +8,6 @@ their own encryption, so they also reach members with an outdated keyring.
 
 import hashlib
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from typing import TypeAlias
 
 import msgspec
 import trio
@@ -24,7 +23,7 @@ KEYS_EXCHANGE = "keys"
 ASKED_AT_ONCE = 32
 FINGERPRINT_BYTES = 8
 
-SaveKeyring: TypeAlias = Callable[[Keyring], Awaitable[None]]
+type SaveKeyring = Callable[[Keyring], Awaitable[None]]
 
 
 def fingerprint(key: bytes) -> str:

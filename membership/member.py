@@ -11,11 +11,10 @@ message cannot resurrect it.
 
 from collections.abc import Iterator
 from enum import IntEnum
-from typing import TypeAlias
 
 import msgspec
 
-Address: TypeAlias = tuple[str, int]
+type Address = tuple[str, int]
 """IP address and port."""
 
 MAX_FLOORS = 65_536

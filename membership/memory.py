@@ -2,7 +2,6 @@
 
 import heapq
 from collections.abc import Awaitable, Callable
-from typing import TypeAlias
 
 import trio
 
@@ -11,7 +10,7 @@ from membership.member import Address
 
 MAX_IN_FLIGHT = 10_000
 
-Serve: TypeAlias = Callable[[str, str, bytes], Awaitable[bytes]]
+type Serve = Callable[[str, str, bytes], Awaitable[bytes]]
 
 
 class MemoryNetwork:

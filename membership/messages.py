@@ -5,7 +5,7 @@ msgpack arrays that begin with a tag. A later version can append fields, which o
 """
 
 from enum import Enum
-from typing import Annotated, TypeAlias
+from typing import Annotated
 
 from msgspec import Meta, Struct
 
@@ -19,19 +19,19 @@ MAX_EVENTS_PER_EXCHANGE = 1024
 MAX_MESSAGES_PER_PACKET = 1024
 MAX_RECORDS_PER_EXCHANGE = 65_536
 
-Name: TypeAlias = Annotated[str, Meta(max_length=63, pattern=r"\A[a-z0-9][a-z0-9.-]{0,62}\Z")]
-Host: TypeAlias = Annotated[str, Meta(max_length=45, pattern=r"\A[0-9a-fA-F:.]{2,45}\Z")]
-Port: TypeAlias = Annotated[int, Meta(ge=1, le=65_535)]
-Sequence32: TypeAlias = Annotated[int, Meta(ge=0, lt=2**32)]
-Incarnation: TypeAlias = Annotated[int, Meta(ge=0, lt=2**53)]
-Counter: TypeAlias = Annotated[int, Meta(ge=0, lt=2**53)]
-Version: TypeAlias = Annotated[int, Meta(ge=0, le=127)]
-MetaBytes: TypeAlias = Annotated[bytes, Meta(max_length=MAX_META_BYTES)]
-VitalsBytes: TypeAlias = Annotated[bytes, Meta(max_length=MAX_VITALS_BYTES)]
-EventBytes: TypeAlias = Annotated[bytes, Meta(max_length=MAX_EVENT_BYTES)]
-CoordinateBytes: TypeAlias = Annotated[bytes, Meta(max_length=64)]
-KeyBytes: TypeAlias = Annotated[bytes, Meta(max_length=32)]
-Reason: TypeAlias = Annotated[str, Meta(max_length=500)]
+type Name = Annotated[str, Meta(max_length=63, pattern=r"\A[a-z0-9][a-z0-9.-]{0,62}\Z")]
+type Host = Annotated[str, Meta(max_length=45, pattern=r"\A[0-9a-fA-F:.]{2,45}\Z")]
+type Port = Annotated[int, Meta(ge=1, le=65_535)]
+type Sequence32 = Annotated[int, Meta(ge=0, lt=2**32)]
+type Incarnation = Annotated[int, Meta(ge=0, lt=2**53)]
+type Counter = Annotated[int, Meta(ge=0, lt=2**53)]
+type Version = Annotated[int, Meta(ge=0, le=127)]
+type MetaBytes = Annotated[bytes, Meta(max_length=MAX_META_BYTES)]
+type VitalsBytes = Annotated[bytes, Meta(max_length=MAX_VITALS_BYTES)]
+type EventBytes = Annotated[bytes, Meta(max_length=MAX_EVENT_BYTES)]
+type CoordinateBytes = Annotated[bytes, Meta(max_length=64)]
+type KeyBytes = Annotated[bytes, Meta(max_length=32)]
+type Reason = Annotated[str, Meta(max_length=500)]
 
 
 class Ping(Struct, frozen=True, array_like=True, tag=1):
@@ -135,8 +135,8 @@ class UserEvent(Struct, frozen=True, array_like=True, tag=10):
     payload: EventBytes
 
 
-News: TypeAlias = Alive | Suspect | Dead | Left
-Message: TypeAlias = Ping | PingRequest | Ack | Nack | Alive | Suspect | Dead | Left | Vitals | UserEvent
+type News = Alive | Suspect | Dead | Left
+type Message = Ping | PingRequest | Ack | Nack | Alive | Suspect | Dead | Left | Vitals | UserEvent
 
 
 class Packet(Struct, frozen=True, array_like=True):
@@ -244,4 +244,4 @@ class KeyAnswer(Struct, frozen=True, array_like=True, tag=6):
     generation: Counter = 0
 
 
-ExchangeBody: TypeAlias = PushPull | StreamPing | StreamAck | Refusal | KeyRequest | KeyAnswer
+type ExchangeBody = PushPull | StreamPing | StreamAck | Refusal | KeyRequest | KeyAnswer

@@ -3,8 +3,6 @@
 Timers are never cancelled. Each identifies what it was set for, and is ignored if it has become obsolete.
 """
 
-from typing import TypeAlias
-
 from msgspec import Struct
 
 
@@ -74,7 +72,7 @@ class ReapTick(Struct, frozen=True):
     """Remove members that died or left long ago."""
 
 
-Timer: TypeAlias = (
+type Timer = (
     ProbePeriod
     | DirectProbeTimeout
     | RelayNack

@@ -3,7 +3,7 @@
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from functools import partial
-from typing import Any, TypeAlias
+from typing import Any
 
 import msgspec
 import trio
@@ -18,7 +18,7 @@ from runtime.peers.responses import GATEWAY_ERRORS, Response
 from runtime.peers.rpc import NodeRpc, StreamingService
 from runtime.waiting import wait_first
 
-RunningBuild: TypeAlias = AbstractAsyncContextManager[AsyncIterator[BuildEvent]]
+type RunningBuild = AbstractAsyncContextManager[AsyncIterator[BuildEvent]]
 _Submit = Callable[[BuildRequest, AsyncIterator[bytes]], RunningBuild]
 _Emit = Callable[[BuildEvent], Awaitable[None]]
 _Build = Callable[[BuildRequest, AsyncIterator[bytes], _Emit], Awaitable[None]]

@@ -7,7 +7,7 @@ code.
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
-from typing import Any, TypeAlias
+from typing import Any
 
 import msgspec
 import trio
@@ -20,7 +20,7 @@ from runtime.peers.framing import FrameError, FrameReader, send_frame
 from runtime.peers.responses import GATEWAY_ERRORS, Response
 from runtime.peers.rpc import NodeRpc, StreamingService
 
-_Command: TypeAlias = AbstractAsyncContextManager[ExecStream]
+type _Command = AbstractAsyncContextManager[ExecStream]
 
 
 class ExecRequest(Struct, frozen=True, kw_only=True):

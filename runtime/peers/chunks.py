@@ -2,7 +2,7 @@
 
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
-from typing import Any, TypeAlias
+from typing import Any
 
 import msgspec
 from msgspec import Struct
@@ -13,7 +13,7 @@ from runtime.peers.framing import FrameError, FrameReader, send_frame
 from runtime.peers.responses import ErrorCodeMapping, Response
 from runtime.peers.rpc import NodeRpc, StreamingService
 
-Download: TypeAlias = AbstractAsyncContextManager[AsyncIterator[bytes]]
+type Download = AbstractAsyncContextManager[AsyncIterator[bytes]]
 
 
 class Chunk(Struct, frozen=True, omit_defaults=True):
