@@ -5,7 +5,6 @@ Validation, API and command line are derived from these types.
 """
 
 import re
-import types
 from collections.abc import Mapping
 from typing import Any
 
@@ -25,7 +24,7 @@ from consensus.model.trusted_ca_settings import TlsSettings
 from consensus.model.volume_settings import VolumeSettings
 
 Value = bool | int | float | str
-SECTIONS: Mapping[str, type[Struct]] = types.MappingProxyType(
+SECTIONS: Mapping[str, type[Struct]] = frozendict(
     {
         "scheduler": SchedulerSettings,
         "overlay": OverlaySettings,
@@ -185,6 +184,6 @@ def _build_section_definitions(name: str, section: type[Struct]) -> list[Setting
     return kinds
 
 
-_DEFINITIONS: Mapping[str, SettingDefinition] = types.MappingProxyType(
+_DEFINITIONS: Mapping[str, SettingDefinition] = frozendict(
     {kind.key: kind for name, section in SECTIONS.items() for kind in _build_section_definitions(name, section)}
 )

@@ -27,7 +27,7 @@ not change.
 """
 MOUNT_FIELDS = ("volumes", "binds", "scratch")
 SIDE_FIELDS = ("sidecars", "init_containers")
-_ABSENT: Any = object()
+_ABSENT: Any = sentinel("_ABSENT")
 
 
 def make_env_mount_key(variable: str) -> str:

@@ -6,7 +6,6 @@ captured first and files afterwards, so that no database row refers to a file th
 
 from collections.abc import Callable, Collection, Mapping
 from functools import partial
-from types import MappingProxyType
 
 import trio
 from msgspec.structs import replace
@@ -59,7 +58,7 @@ class StackCapture:
     async def open(
         self,
         too_busy: Collection[str] = (),
-        excludes: Mapping[str, tuple[str, ...]] = MappingProxyType({}),
+        excludes: Mapping[str, tuple[str, ...]] = frozendict(),
         *,
         is_full: bool = False,
     ) -> None:

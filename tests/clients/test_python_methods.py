@@ -14,7 +14,7 @@ from tests.clients.served import FIRST_EVENT, ROUTES, serve_request
 
 GENERATED = {operation.name: operation for operation in python_operations(ROUTES.values())}
 BOTH = pytest.mark.parametrize("kind", [Client, SyncClient])
-PATH, BODY, ARCHIVE = object(), object(), object()
+PATH, BODY, ARCHIVE = sentinel("PATH"), sentinel("BODY"), sentinel("ARCHIVE")
 """Stand for the path of the valid request, its body, and the pieces of an upload."""
 RESTART = models.Operation(method="POST", path="/restart", body={"name": "web"})
 LOGS = {

@@ -8,7 +8,7 @@ from tests.sweep.odd_values import Schema, json_type
 from tests.sweep.samples import Samples
 
 Path = tuple[str | int, ...]
-_MISSING: Any = object()
+_MISSING: Any = sentinel("_MISSING")
 
 
 @dataclass(frozen=True)

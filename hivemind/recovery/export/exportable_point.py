@@ -3,7 +3,6 @@
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
-from types import MappingProxyType
 
 from msgspec import Struct
 
@@ -83,7 +82,7 @@ class ExportablePoint(ABC):
     newer_commits = ""
     wal_gaps: Sequence[ArchiveGap] = ()
     salvages = False
-    damaged_files: Mapping[str, None] = MappingProxyType({})
+    damaged_files: Mapping[str, None] = frozendict()
 
     @abstractmethod
     async def verify(self) -> None: ...
