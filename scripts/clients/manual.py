@@ -4,6 +4,7 @@ A page has such a part between the comments ``<!-- generated: NAME -->`` and ``<
 """
 
 import re
+from annotationlib import Format, get_annotations
 from collections.abc import Iterable, Iterator
 from inspect import cleandoc
 from pathlib import Path
@@ -140,7 +141,7 @@ def _bases(kind: type[Struct]) -> list[type[Struct]]:
 
 
 def _own(kind: type[Struct]) -> list[inspect.Field]:
-    names = vars(kind).get("__annotations__", {})
+    names = get_annotations(kind, format=Format.FORWARDREF)
     return [field for field in info(kind).fields if field.name in names]
 
 

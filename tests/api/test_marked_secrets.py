@@ -5,6 +5,7 @@ Each text field of a request has a case here, or is listed in public_fields.txt.
 
 import base64
 import re
+from annotationlib import Format, get_annotations
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Literal, get_args, get_origin
@@ -238,7 +239,7 @@ async def planted(world: World) -> dict[str, str]:
 
 def name_field(kind: type, name: str) -> str:
     """``Class.field``, with the class that declares the field."""
-    owner = next(each for each in reversed(kind.__mro__) if name in vars(each).get("__annotations__", ()))
+    owner = next(each for each in reversed(kind.__mro__) if name in get_annotations(each, format=Format.FORWARDREF))
     return f"{owner.__name__}.{name}"
 
 

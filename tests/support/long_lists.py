@@ -1,5 +1,6 @@
 """Request bodies in which one list or map is long, for every such field of apps, network policies and services."""
 
+from annotationlib import Format, get_annotations
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -88,7 +89,9 @@ def _find(kind: inspect.Type, path: tuple[Step, ...], seen: set[object]) -> Iter
             for field in kind.fields:
                 # Sidecars have the fields of the app's container, for example.
                 owner = next(
-                    cls for cls in reversed(kind.cls.__mro__) if field.name in getattr(cls, "__annotations__", ())
+                    cls
+                    for cls in reversed(kind.cls.__mro__)
+                    if field.name in get_annotations(cls, format=Format.FORWARDREF)
                 )
                 if (owner, field.name) not in seen:
                     seen.add((owner, field.name))

@@ -2,6 +2,7 @@
 
 import inspect
 import pickle
+from annotationlib import Format, get_annotations
 
 import msgspec
 import pysyncobj.pickle
@@ -58,7 +59,9 @@ def test_the_library_initializes_every_redirected_field(bench):
     redirected = {name for name, value in vars(SyncObjBase).items() if isinstance(value, property)}
     assert redirected
     assert redirected <= set(SyncObj.__init__.__code__.co_names)
-    assert SyncObjBase.__annotations__.keys() <= vars(bench.core).keys()
+    declared = get_annotations(SyncObjBase, format=Format.FORWARDREF)
+    assert declared
+    assert declared.keys() <= vars(bench.core).keys()
 
 
 def test_the_library_and_the_core_share_their_state(bench):

@@ -5,6 +5,7 @@ import importlib
 import inspect
 import io
 import tarfile
+from annotationlib import Format, get_annotations
 
 import pytest
 
@@ -23,11 +24,15 @@ def released_modules(release):
 
 def find_removed_names(body, owner, prefix):
     for node in body:
+        if isinstance(node, ast.Assign) and ast.unparse(node.value).startswith(("TypeVar(", "ParamSpec(")):
+            # Type variables have become type parameters, which no caller passes or imports.
+            continue
         targets = [*getattr(node, "targets", ()), getattr(node, "target", None)]
         names = [node.name] if hasattr(node, "name") else [each.id for each in targets if isinstance(each, ast.Name)]
         for name in (name for name in names if not name.startswith("_") or name == "__init__"):
             if not hasattr(owner, name):
-                if not any(name in vars(each).get("__annotations__", ()) for each in getattr(owner, "__mro__", ())):
+                classes = getattr(owner, "__mro__", ())
+                if not any(name in get_annotations(each, format=Format.FORWARDREF) for each in classes):
                     yield f"{prefix}.{name}"
             elif isinstance(node, ast.ClassDef):
                 yield from find_removed_names(node.body, getattr(owner, name), f"{prefix}.{name}")
