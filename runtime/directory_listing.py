@@ -1,6 +1,5 @@
 """Directory listing helpers that tolerate entries being deleted concurrently."""
 
-import os
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
@@ -24,12 +23,3 @@ def list_folder(folder: Path) -> list[Path]:
         return sorted(folder.iterdir())
     except FileNotFoundError:
         return []
-
-
-def walk_folder(folder: Path) -> Iterator[Path]:
-    """Yield all entries below a folder, without following links. Folders that cannot be listed count as empty.
-
-    `Path.rglob` fails before Python 3.12 if a folder vanishes during the walk.
-    """
-    for place, folders, files in os.walk(folder):
-        yield from (Path(place, name) for name in (*folders, *files))

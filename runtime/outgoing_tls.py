@@ -33,9 +33,8 @@ def _read_private_cas() -> str:
 def make_client_context() -> ssl.SSLContext:
     """Return a TLS context that trusts the system's CAs (or SSL_CERT_FILE) and the cluster's private CAs.
 
-    This takes 20 ms of CPU. Strict verification is turned off: from Python 3.13 on it is the default, and it rejects a
-    CA made with a plain `openssl req -x509`, which git and curl accept. All nodes must verify a server in the same way,
-    whatever their Python version.
+    This takes 20 ms of CPU. Strict verification is turned off: it rejects a CA made with a plain
+    `openssl req -x509`, which git and curl accept.
     """
     context = ssl.create_default_context()
     context.verify_flags = context.verify_flags & ~ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN

@@ -7,7 +7,7 @@ from pathlib import Path
 def remove_tree(path: Path) -> None:
     """Remove a file or a directory tree. A missing path is not an error. Blocks, and raises OSError.
 
-    shutil.rmtree is not used because it fails at about 1,000 levels before Python 3.13.
+    shutil.rmtree is not used because it keeps a descriptor open for each level, so a deep tree would exhaust them.
     """
     done = subprocess.run(["rm", "-rf", "--", str(path)], capture_output=True, text=True)
     if done.returncode:

@@ -55,7 +55,7 @@ def _detect_rotation(tls: ssl.SSLSocket | ssl.SSLObject) -> None:
     After a rotation, the chain still contains the pinned CA but ends with the new CA.
     """
     context = tls.context
-    if not isinstance(context, _PinnedContext) or context.ca is None or len(chain := _get_chain(tls)) <= 2:
+    if not isinstance(context, _PinnedContext) or context.ca is None or len(chain := tls.get_unverified_chain()) <= 2:
         return
     for pinned in context.get_ca_certs(binary_form=True):
         if pinned in chain[1:-1] and pinned != chain[-1] and pinned not in _successors:
@@ -193,7 +193,7 @@ def _list_offered_cas(server: str) -> list[str]:
         with _connect(secured(server)) as connection:
             try:
                 with context.wrap_socket(connection) as tls:
-                    chain = _get_chain(tls)
+                    chain = tls.get_unverified_chain()
             except ssl.SSLError, ConnectionError:
                 return []
     except (OSError, ValueError) as error:
@@ -234,10 +234,3 @@ def _connect(server: str) -> socket.socket:
     connection = connect_to(host, port, _TIMEOUT_S)
     connection.settimeout(_TIMEOUT_S)
     return connection
-
-
-def _get_chain(tls: Any) -> list[bytes]:
-    """Return the server's certificate chain in DER. Before Python 3.13, this needs the private `_sslobj`."""
-    if hasattr(tls, "get_unverified_chain"):
-        return list(tls.get_unverified_chain())
-    return [ssl.PEM_cert_to_DER_cert(each.public_bytes()) for each in tls._sslobj.get_unverified_chain() or ()]

@@ -168,7 +168,7 @@ class Identity(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
         context = ssl.SSLContext(protocol)
         context.minimum_version = ssl.TLSVersion.TLSv1_3
         # With this curve, a handshake takes a third of the CPU time of the default, which generates keys for several
-        # curves. Debian 12's Python cannot select it, but includes it in its default, so both kinds of nodes agree.
+        # curves. Older nodes offer it by default. An OpenSSL that lacks the curve keeps its default.
         with suppress(ssl.SSLError):
             context.set_ecdh_curve("X25519")
         # `CurrentTlsIdentity.check_peer_certificate` checks the dates.

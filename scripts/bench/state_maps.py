@@ -4,7 +4,7 @@
 
 Each app is deployed with three replicas, which are placed and reported as running. A process for each kind of map
 applies these entries, in turns of a few milliseconds, then encodes and decodes a snapshot, and scans the tasks. Prints
-the medians of the ratios of their CPU times; below 1, the own maps are faster. `immutables` needs Python 3.13 or older.
+the medians of the ratios of their CPU times; below 1, the own maps are faster.
 """
 
 import argparse
@@ -85,7 +85,7 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=7)
     settings = parser.parse_args()
     if find_spec("immutables") is None:
-        raise SystemExit("this benchmark needs immutables, with Python 3.13 or older: pip install immutables")
+        raise SystemExit("this benchmark needs immutables: pip install immutables")
     entries, context = make_entries(settings.apps), multiprocessing.get_context("spawn")
     sides = []
     for foreign in (False, True):

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from runtime.directory_listing import list_folder, read_entries, walk_folder
+from runtime.directory_listing import list_folder, read_entries
 from runtime.engine.process.volumes import Volumes
 
 
@@ -26,7 +26,7 @@ def test_a_walk_continues_after_a_vanished_folder(tmp_path: Path):
     for name in "ab":
         (tmp_path / name).mkdir()
     (tmp_path / "b/file").touch()
-    walk = walk_folder(tmp_path)
+    walk = tmp_path.rglob("*")
     first = next(walk)
     (tmp_path / "a").rmdir()
     assert {first, *walk} == {tmp_path / "a", tmp_path / "b", tmp_path / "b/file"}

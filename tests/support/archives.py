@@ -1,4 +1,4 @@
-"""Packs and unpacks the tests' own archives on every supported Python."""
+"""Packs and unpacks the tests' own archives."""
 
 import io
 import tarfile
@@ -7,9 +7,8 @@ from pathlib import Path
 
 
 def unpack(archive: tarfile.TarFile, folder: Path, *, keeps_modes: bool = False) -> None:
-    """Extract all members. The Python of Debian 12 has no filters, and later ones warn without a filter."""
-    archive.extraction_filter = getattr(tarfile, "tar_filter" if keeps_modes else "data_filter", None)
-    archive.extractall(folder)
+    """Extract all members."""
+    archive.extractall(folder, filter="tar" if keeps_modes else "data")
 
 
 def pack_texts(files: Mapping[str, str]) -> bytes:

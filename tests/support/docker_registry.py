@@ -220,7 +220,7 @@ def _put_blob(client: httpx2.Client, media_type: str, content: bytes) -> dict[st
 
 
 def _bcrypt(password: str) -> str:
-    """The only hash that the registry accepts. Python's own module `crypt` is gone since 3.13."""
+    """The only hash that the registry accepts. The standard library lacks it."""
     library = ctypes.CDLL("libcrypt.so.1")
     library.crypt.restype = ctypes.c_char_p
     salt = "".join(secrets.choice("abcdefghijklmnopqrstuvwxyz") for _ in range(21))

@@ -26,14 +26,6 @@ MAY_SLEEP = (
 
 
 @pytest.mark.slow
-def test_tar_archives_need_no_newer_python_than_that_of_debian_12() -> None:
-    """Python 3.11.4 added filters and `TarInfo.replace`; Debian 12 has 3.11.2."""
-    newer = re.compile(r"\btarfile\.(tar|data|fully_trusted)_filter|\bextract(all)?\(.*filter=|\.replace\(.*, deep=")
-    found = [place for place, line in lines(*PACKAGES) if newer.search(line)]
-    assert not found, "Python 3.11.2 has no tar filters; check each member instead: " + ", ".join(found)
-
-
-@pytest.mark.slow
 def test_no_error_is_swallowed() -> None:
     found = [f"{source.name}:{line}" for source in sources(*PACKAGES, "scripts", "tests") for line in source.swallowing]
     assert not found, "catch a narrower error, or report it with `catch_and_report`: " + ", ".join(found)

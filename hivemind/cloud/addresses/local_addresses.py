@@ -161,7 +161,7 @@ def _reconcile_kernel_addresses(wanted: dict[str, str], record: Path, may_remove
         try:
             interface_addresses.add_address(address, interface)
         except OSError as error:
-            # Newer Pythons report a missing interface only as "No such device".
+            # Python reports a missing interface only as "No such device".
             reason = "no interface with this name" if error.errno == errno.ENODEV else error.strerror or error
             problems[address] = f"cannot add it to {interface}: {reason}"
     return problems

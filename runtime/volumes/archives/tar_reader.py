@@ -95,8 +95,8 @@ class TarReader(tarfile.TarFile):
     def __init__(self, plain: IO[bytes]) -> None:
         self._source = _ForwardReader(plain)
         super().__init__(fileobj=cast(IO[bytes], self._source), tarinfo=_StrictEofTarInfo)
-        # Equivalent to the "fully_trusted" filter, which Debian 12's Python lacks.
-        self.extraction_filter = lambda member, _: member
+        # `_SafeExtractor` checks each member. The other filters would change modes and owners.
+        self.extraction_filter = tarfile.fully_trusted_filter
 
     def read_members(self) -> Iterator[tarfile.TarInfo]:
         """Yield the members without keeping them. Each takes 1 KiB, and a volume may have millions of files."""

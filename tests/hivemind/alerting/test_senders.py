@@ -3,10 +3,8 @@
 import json
 import ssl
 from collections.abc import AsyncIterator
-from email.message import EmailMessage
 from functools import partial
 from ipaddress import ip_network
-from itertools import filterfalse
 from pathlib import Path
 from typing import Any
 
@@ -230,19 +228,9 @@ async def test_errors_after_a_mail_was_accepted_are_ignored() -> None:
         assert await make_sender(login="a:b").test(_mail_to(server)) == ""
 
 
-def _is_parsed(address: str) -> bool:
-    try:
-        EmailMessage()["To"] = address
-    except ValueError, AttributeError, IndexError:
-        return False
-    return True
-
-
-# The parsers of newer Pythons close the bracket themselves.
-@pytest.mark.parametrize("address", ["ops@example.com\nBcc: x", *filterfalse(_is_parsed, ["ops@[example.com"])])
-async def test_an_unencodable_stored_address_gives_a_clear_error(address: str) -> None:
+async def test_an_unencodable_stored_address_gives_a_clear_error() -> None:
     with SmtpServer() as server:
-        receiver = _mail_to(server, address)
+        receiver = _mail_to(server, "ops@example.com\nBcc: x")
         assert "email.from" in dict(receiver.problems())
         assert "an address that cannot be written" in await make_sender(login="a:b").test(receiver)
 

@@ -65,7 +65,7 @@ def test_spans_are_encoded_as_otlp() -> None:
 
 @pytest.mark.needs("gcc")
 def test_spans_are_encoded_as_jaeger_thrift() -> None:
-    # On Python 3.15, only the full suite has this library, because it must be compiled.
+    # Only the full suite has this library, because it must be compiled.
     from thriftpy2.parser import load_fp
     from thriftpy2.utils import deserialize
 

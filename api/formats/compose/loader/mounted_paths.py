@@ -22,7 +22,7 @@ from consensus.encoding.expansion_limits import ExpansionBudget
 from consensus.model.database_addresses import DATABASE_FILE_SUFFIXES
 from consensus.model.mount_source import spell_path_source
 from consensus.model.secret_and_config_versions import MAX_BYTES
-from runtime.directory_listing import read_entries, walk_folder
+from runtime.directory_listing import read_entries
 from runtime.file_identity import read_file_identity, read_machine_id
 from runtime.portable_files import WORK_PREFIX, make_relative
 
@@ -142,9 +142,7 @@ class MountedPaths:
         )
 
     def _walk_within_limits(self, folder: Path) -> list[Path] | None:
-        own = (
-            path for path in walk_folder(folder) if f"/{WORK_PREFIX}" not in f"/{path.relative_to(folder).as_posix()}"
-        )
+        own = (path for path in folder.rglob("*") if f"/{WORK_PREFIX}" not in f"/{path.relative_to(folder).as_posix()}")
         found = list(islice(own, _MAX_ENTRIES + 1))
         self._allowance.spend(values=min(len(found), _MAX_FILES) * VALUES_PER_FILE)
         sizes = [status.st_size for _, status in read_entries(filter(Path.is_file, found), Path.stat)]

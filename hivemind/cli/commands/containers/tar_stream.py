@@ -3,7 +3,6 @@
 The functions block, so call them in a thread.
 """
 
-import copy
 import io
 import os
 import posixpath
@@ -12,7 +11,7 @@ import tarfile
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import IO, Any
+from typing import IO
 
 from runtime.directory_listing import list_folder
 from runtime.portable_files import to_portable_file_mode
@@ -95,7 +94,7 @@ def rename_root(archive: tarfile.TarFile, root: tarfile.TarInfo, name: str) -> I
     member: tarfile.TarInfo | None = root
     while member is not None:
         linkname = new(member.linkname) if member.islnk() else member.linkname
-        changed = _copy_member_with_fields(member, name=new(member.name), linkname=linkname)
+        changed = member.replace(deep=False, name=new(member.name), linkname=linkname)
         # Keep only extended attributes, because other PAX headers would override the new name.
         changed.pax_headers = {key: value for key, value in member.pax_headers.items() if key.startswith("SCHILY.")}
         yield changed
@@ -117,20 +116,19 @@ def unpack(archive: tarfile.TarFile, root: tarfile.TarInfo, name: str, target: P
     Raises Unsafe before writing anything outside `target`/`name`. Also raises OSError and tarfile.TarError.
     """
     top = os.path.realpath(target)
-    # Equivalent to the "fully_trusted" filter, which Debian 12's Python does not have. `_require_safe_member` validates
-    # the members.
-    archive.extraction_filter = lambda member, _: member
+    # `_require_safe_member` validates the members. The other filters would change their modes.
+    archive.extraction_filter = tarfile.fully_trusted_filter
     directories = []
     for member in rename_root(archive, root, name):
         if member.name == ".":
             continue
         _require_safe_member(member, top)
         if sys.platform != "win32" and not owners:
-            member = _copy_member_with_fields(member, uid=os.getuid(), gid=os.getgid(), uname="", gname="")
+            member = member.replace(deep=False, uid=os.getuid(), gid=os.getgid(), uname="", gname="")
         if member.isdir():
             # Keep the directory writable until its files are extracted, and set its real mode afterwards.
             directories.append(member)
-            member = _copy_member_with_fields(member, mode=0o700)
+            member = member.replace(deep=False, mode=0o700)
         place = os.path.join(top, member.name)
         if not member.isdir() and (os.path.islink(place) or os.path.isfile(place)):
             _extract_over_existing_file(archive, member, top)
@@ -147,18 +145,10 @@ def _extract_over_existing_file(archive: tarfile.TarFile, member: tarfile.TarInf
     """Atomically replace an existing file, once all of `member` has been extracted."""
     beside = posixpath.join(posixpath.dirname(member.name), f".hivemind-cp-{os.urandom(4).hex()}")
     try:
-        archive.extract(_copy_member_with_fields(member, name=beside), top, numeric_owner=True)
+        archive.extract(member.replace(deep=False, name=beside), top, numeric_owner=True)
         os.replace(os.path.join(top, beside), os.path.join(top, member.name))
     finally:
         Path(top, beside).unlink(missing_ok=True)
-
-
-def _copy_member_with_fields(member: tarfile.TarInfo, **fields: Any) -> tarfile.TarInfo:
-    """Copy a member with some fields changed, like `TarInfo.replace`, which Debian 12's Python lacks."""
-    changed = copy.copy(member)
-    for name, value in fields.items():
-        setattr(changed, name, value)
-    return changed
 
 
 def _require_safe_member(member: tarfile.TarInfo, top: str) -> None:
