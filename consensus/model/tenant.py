@@ -192,7 +192,7 @@ class RequestedResources(Struct, frozen=True):
         return self.max_with(other) != other
 
     def _combine_fields(self, other: RequestedResources, combine: Callable[[int, int], int]) -> RequestedResources:
-        return RequestedResources(*map(combine, structs.astuple(self), structs.astuple(other)))
+        return RequestedResources(*map(combine, structs.astuple(self), structs.astuple(other), strict=True))
 
     def with_defaults(self, defaults: Defaults) -> RequestedResources:
         """Return the usage with `defaults` charged for the containers and volumes that set no resources."""

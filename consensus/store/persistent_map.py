@@ -15,7 +15,7 @@ from typing import Any, overload
 SMALL = 32
 """Maps with at most this many entries use a single shard."""
 _new = object.__new__
-_MISSING = object()
+_MISSING = sentinel("_MISSING")
 
 
 class Map[K, V](Mapping[K, V]):
@@ -129,12 +129,13 @@ class Map[K, V](Mapping[K, V]):
             return []
         pairs: Iterable[tuple[dict[K, V], dict[K, V]]]
         if self._mask == before._mask:
-            pairs = compress(zip(self._shards, before._shards, strict=True), map(is_not, self._shards, before._shards))
+            differs = map(is_not, self._shards, before._shards, strict=True)
+            pairs = compress(zip(self._shards, before._shards, strict=True), differs)
         else:
             pairs = [(dict(self.items()), dict(before.items()))]
         keys: list[K] = []
         for new, old in pairs:
-            keys += compress(new, map(is_not, new.values(), map(old.get, new, repeat(_MISSING))))
+            keys += compress(new, map(is_not, new.values(), map(old.get, new, repeat(_MISSING)), strict=True))
             keys += filterfalse(new.__contains__, old)
         return keys
 

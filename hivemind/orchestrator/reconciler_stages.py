@@ -323,7 +323,7 @@ class ReconcilerStages:
 
     def _plan_undo_copy_expiry(self, state: State, now_s: float, wall_s: float) -> ReconcilerCall | None:
         basis = state.kept_copies, state.live_copies, state.nodes, state.alerts, state.settings, state.databases
-        is_same = bool(self._undo_judged_by) and all(map(operator.is_, basis, self._undo_judged_by))
+        is_same = bool(self._undo_judged_by) and all(map(operator.is_, basis, self._undo_judged_by, strict=True))
         if is_same and wall_s < self._undo_due_at_s:
             return None
         commands, self._undo_due_at_s = _plan_expiry_with_safe_time(undo_copy_expiry.plan_expiry, state, wall_s)

@@ -142,7 +142,7 @@ class VolumeSpaceWatch:
 
     async def _check_free_space(self, state: State, nursery: trio.Nursery) -> None:
         inputs = state.tasks, state.specs, state.volumes, state.app_volumes, state.task_volumes
-        if self._inputs is None or any(map(operator.is_not, inputs, self._inputs)):
+        if self._inputs is None or any(map(operator.is_not, inputs, self._inputs, strict=True)):
             self._writers, self._inputs = map_writers(state, self._node_id), inputs
         writers = self._writers
         # A volume stays full when its app is stopped.

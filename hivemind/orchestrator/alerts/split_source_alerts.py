@@ -24,7 +24,8 @@ class SplitSourceWatch:
 
     def plan(self, state: State, wall_s: float) -> list[RaiseAlert | ResolveAlert]:
         basis = state.volumes, state.apps, state.jobs, state.nodes, state.alerts
-        if state.feature_level < SOURCE_HOMES or (self._planned_on and all(map(operator.is_, basis, self._planned_on))):
+        is_same = self._planned_on and all(map(operator.is_, basis, self._planned_on, strict=True))
+        if state.feature_level < SOURCE_HOMES or is_same:
             return []
         self._update_splits(state)
         problems = {(_KIND, key): problem for key, problem in map_split_problems(state, self._splits).items()}

@@ -27,7 +27,7 @@ class ScheduleRewinder:
     def plan(self, state: State, wall_s: float) -> list[RewindSchedules]:
         """Return a rewind command if any schedule is too far ahead. `wall_s` is Unix time."""
         tables = state.backup_schedules, state.jobs, state.pipelines
-        if not all(map(operator.is_, tables, self._tables)):
+        if not all(map(operator.is_, tables, self._tables, strict=True)):
             handled = (row.scheduled_until_s for table in tables for row in table.values())
             verified = (row.verified_until_s for row in state.backup_schedules.values())
             self._tables, self._latest_s = tables, max(chain(handled, verified), default=0.0)

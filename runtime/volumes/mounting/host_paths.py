@@ -71,7 +71,7 @@ class HostPathMonitor:
         return await trio.to_thread.run_sync(map_path_kinds, paths)
 
     def _have_mounted_paths_changed(self, sources: tuple[Collection[str], ...]) -> bool:
-        return any(map(operator.is_not, _list_mounted_host_paths(self._fsm.state), sources))
+        return any(map(operator.is_not, _list_mounted_host_paths(self._fsm.state), sources, strict=True))
 
     async def filter_existing(self, paths: list[str]) -> list[str]:
         """Return the entries of `paths` that exist."""

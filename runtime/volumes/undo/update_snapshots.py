@@ -70,7 +70,8 @@ class PreUpdateSnapshotTaker:
         """Wake the tasks that are waiting for snapshots. Call this after each change to the cluster state."""
         state = self._provider.state()
         tables = state.update_snapshots, state.volumes
-        if (state.update_snapshots or self._seen) and not (self._seen and all(map(operator.is_, tables, self._seen))):
+        is_same = self._seen and all(map(operator.is_, tables, self._seen, strict=True))
+        if (state.update_snapshots or self._seen) and not is_same:
             self._seen = tables if state.update_snapshots else ()
             self._changed.set()
             self._changed = trio.Event()

@@ -60,7 +60,7 @@ class Row:
 
     at_s: float
     is_acknowledged: bool = False
-    earlier: "Row | None" = field(default=None, repr=False)
+    earlier: Row | None = field(default=None, repr=False)
 
     def list_all(self):
         row, rows = self, []

@@ -61,7 +61,7 @@ class Connection:
     """A receiver's connection. `flushed` and `replies` are what the server has heard of it."""
 
     stream: str
-    mirror: "DatabaseMachine"
+    mirror: DatabaseMachine
     flushed: int = 0
     replies: int = 0
 
@@ -267,10 +267,8 @@ class DatabaseMachine(Machine):
             trim=lambda stream, position: member.call(stream.node_id, _TRIM, (stream.id, position)),
             is_unfenced=lambda: False,
         )
-        try:
+        with suppress(SessionLost):
             await SyncReplication("db", server, deps).run()
-        except* SessionLost:
-            pass
         fallback = SyncReplicationFallback("db", server, deps, _has_engine)
         while server.is_running and not self.settings.allows_login:
             await fallback.poll_and_unblock_commits("failed", "the password is wrong")
