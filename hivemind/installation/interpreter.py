@@ -156,8 +156,8 @@ def _install_packages(rattler: Any, packages: dict[str, str], prefix: Path, *, c
     options = {"cache_dir": cache, "show_progress": False, "alternative_target_prefix": _COMPILED_PREFIX}
     try:
         asyncio.run(rattler.install(records, prefix, **options))
-    except rattler.exceptions.InstallerError as error:
-        raise DownloadError(f"{error}; HIVEMIND_CONDA_CHANNEL can name a mirror of conda-forge") from error
+    except importlib.import_module("rattler.exceptions").InstallerError as error:
+        raise DownloadError(f"{error}\nHIVEMIND_CONDA_CHANNEL can name a mirror of conda-forge") from error
 
 
 def _collect_licences(cache: Path, target: Path) -> None:

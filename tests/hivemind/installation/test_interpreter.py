@@ -68,4 +68,5 @@ def test_a_package_with_another_hash_is_refused(tmp_path):
     command = [_SYSTEM_PYTHON, "-I", tmp_path / "interpreter.py", "--into", tmp_path / "downloads/python"]
     done = subprocess.run(command, capture_output=True, text=True)
     assert (done.returncode, "hash mismatch" in done.stderr.lower()) == (1, True), done.stderr
+    assert done.stderr.startswith("Python cannot be downloaded: ")
     assert not list((tmp_path / "downloads").iterdir())
