@@ -2,10 +2,8 @@
 
 from collections.abc import Iterable, Mapping, Set
 from functools import cache, cached_property, partial
-from importlib import import_module
 from typing import Any
 
-import trio
 from werkzeug.routing import Map, MapAdapter
 lazy from quart.typing import TestClientProtocol
 
@@ -35,6 +33,7 @@ from api.site import acme_challenges, install, logos, registry, static
 from api.state_catch_up import StateCatchUp
 from api.views.health_counts import HealthCounts
 from consensus.replica.acme_challenges import PREFIX, AcmeChallengeResponder
+from runtime.preloading import load
 from runtime.registry.messages import RegistryRequest, RegistryResponse
 lazy from api.socket_app import SocketApp
 
@@ -91,9 +90,7 @@ class Api:
         if scope["type"] == "http":
             await HttpConnection(self, scope)(receive, send)
             return
-        if "_sockets" not in self.__dict__:
-            # Import in a thread, because the import would block the event loop.
-            await trio.to_thread.run_sync(import_module, "api.socket_app")
+        await load(lambda: SocketApp)
         await self._sockets(scope, receive, send)
 
     @cached_property

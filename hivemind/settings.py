@@ -12,7 +12,7 @@ from msgspec import Struct
 from consensus.model.overlay_network import Encryption, OverlayMode, range_problem
 from consensus.model.sizes_and_durations import memory_bytes
 from runtime.engine.registry_login import normalize_registry_prefix
-from runtime.ssrf_protection import Network
+lazy from runtime.ssrf_protection import Network
 
 NODE_ID = re.compile(r"[a-z0-9][a-z0-9.-]{0,62}")
 LABEL_KEY = re.compile(r"[A-Za-z0-9]([A-Za-z0-9./_-]{0,61}[A-Za-z0-9])?")

@@ -39,6 +39,7 @@ trees               removes directories of any depth
 ssrf_protection     requests to user-supplied URLs
 request_errors      the errors of HTTP requests
 labels              the labels and names of this node's containers and volumes on the engine
+preloading          resolves lazy imports in a worker thread, before their first use
 waiting             waits for several things at once
 backoff             exponential backoff
 """

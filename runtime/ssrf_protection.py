@@ -20,10 +20,12 @@ from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 import httpx2
 import psutil
 import trio
+lazy import httpcore2
 
 from consensus.queries.network.node_addresses import is_node_address
 from consensus.store.state import State
 from runtime.outgoing_tls import make_client_context
+from runtime.preloading import load
 
 Address = IPv4Address | IPv6Address
 Network = IPv4Network | IPv6Network
@@ -74,6 +76,7 @@ class UserUrlGuard:
 
         It trusts the system's certificates and those in `ca_file`. Raises OSError if that file cannot be read.
         """
+        await load(lambda: httpcore2)  # httpx2 imports it on first use
         # In a thread, because it takes 20 ms.
         context = await trio.to_thread.run_sync(make_client_context)
         if ca_file:

@@ -23,7 +23,7 @@ import structlog
 import trio
 from msgspec import Struct
 
-from api.stacks.catalog.model import PUBLIC_SOURCES
+from api.stacks.catalog.public_sources import PUBLIC_SOURCES
 from api.stacks.catalog.template_files import COMPOSE, read_templates
 from consensus.model.secret_and_config_versions import make_version_row_key
 from consensus.store.tables import list_keys

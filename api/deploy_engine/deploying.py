@@ -42,11 +42,9 @@ from api.deploy_engine.plan.changes import (
     plan_changes,
     plan_deletions,
 )
-from api.deploy_engine.plan.content_versions import find_pinned_versions, keep_pinned_versions, record_content_versions
 from api.deploy_engine.plan.field_diff import PlanFieldDiffer
 from api.deploy_engine.plan.image_digests import plan_with_digests
 from api.deploy_engine.plan.pauses import describe_pauses, select_pauses_for_run
-from api.deploy_engine.plan.spec_equivalence import keep_equivalent_specs
 from api.deploy_engine.plan.stages import DeployPlan
 from api.deploy_engine.plan.volume_policies import describe_database_replication, describe_policy_effects
 from api.deploy_engine.rendering import Provenance, record_digests, render_files_with_settings
@@ -79,6 +77,12 @@ from consensus.queries.deploys.stack_deploys import find_newest_deploy, find_new
 from consensus.queries.namespace_authorization import make_namespace_lookup
 from consensus.store.name_resolution import find_or_make_row_key
 from consensus.store.state import State
+lazy from api.deploy_engine.plan.content_versions import (
+    find_pinned_versions,
+    keep_pinned_versions,
+    record_content_versions,
+)
+lazy from api.deploy_engine.plan.spec_equivalence import keep_equivalent_specs
 
 _CHANGE_POLICIES = RequiredPermission(Access.OPERATE, "network-policies:update")
 """The permission to change network policies. They belong to no namespace, so a namespace-scoped role lacks it."""

@@ -24,7 +24,6 @@ from api.deploy_engine.model.secret_substitution import (
     replace_values_with_references,
     warn_of_exposed_secrets,
 )
-from api.deploy_engine.render.stack import RenderResult, Source, render
 from api.deploy_engine.settings.added_databases import (
     add_database_resources,
     list_databases_without_app,
@@ -49,6 +48,7 @@ from consensus.queries.apps.secret_and_config_usage import list_secret_or_config
 from consensus.queries.apps.unresolved_secret_references import describe_unresolved
 from consensus.queries.deploys.stack_deploys import find_row_by_name
 from consensus.store.state import State
+lazy from api.deploy_engine.render.stack import RenderResult, Source, render
 
 _SEARCH = (
     RequiredPermission(Access.OPERATE, "secrets:create"),

@@ -44,6 +44,7 @@ from consensus.log.errors import OutcomeUnknown, Unavailable
 from consensus.model.namespace import NAME_PATTERN
 from consensus.store.state import State
 from consensus.store.tables import TABLES, find_namespace
+from runtime.preloading import preload
 
 INDEX = "X-Hivemind-Index"
 IMPLIED_NAMESPACE = "X-Hivemind-Namespace"
@@ -511,6 +512,7 @@ async def run_handler(call: Call) -> Response | RawResponse | StreamedResponse:
     of a write or a list names that namespace. An object that is read has only the fields of its type.
     """
     route = call.route
+    await preload(route.handler)
     await reject_contradicting_body(call)
     fields = listing.parse_selected_fields(call.query, route.answer) if route.supports_field_selection else None
     response = await run_with_conflict_retry(call)

@@ -20,6 +20,7 @@ from api.resources.name_resolution import NameResolver
 from api.resources.subject import RouteTargetRow
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.authorization.namespace_scope import NamespaceScope
+from runtime.preloading import preload
 
 TOKEN = Parameter("token", description="a token or an API key, for clients that cannot set an Authorization header")
 
@@ -113,6 +114,7 @@ async def serve_socket(
     names = NameResolver(identity, route.required_permission, query.text(NAMESPACE.name))
     variables, reach = authorise(services, names, route, path=path, target=target, address=address)
     headers = {name.lower(): value for name, value in websocket.headers.items()}
+    await preload(route.handler)
     await route.handler(
         SocketCall(
             services=services,

@@ -35,7 +35,7 @@ from collections.abc import Callable, Mapping, Sequence
 import structlog
 import trio
 from msgspec import Struct
-from werkzeug.exceptions import HTTPException
+lazy from werkzeug.exceptions import HTTPException
 
 from api.deps import KeyRoundIncomplete, KeyRoundRefused, KeyUnknown
 from api.interfaces.cloud_types import CloudError, CloudMissing, CloudRefusal

@@ -10,7 +10,6 @@ from nacl.exceptions import CryptoError
 from api.deps import CertificateUploads, SecretCipher
 from api.restores.objects import collect_namespace_objects, map_namespace_rows
 from api.restores.saved_deploy_state import add_deploy_state, find_stable_objects
-from api.restores.settings import add_legacy_git_variables
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.certificate import CertificateUnavailable
 from consensus.model.secret import Secret, SecretUnavailable
@@ -21,6 +20,7 @@ from consensus.model.stack_settings import SETTINGS_SECRET
 from consensus.queries.apps.secret_and_config_usage import list_secret_or_config_mounts
 from consensus.queries.security.version_authors import find_author_permission_level
 from consensus.store.state import State
+lazy from api.restores.settings import add_legacy_git_variables
 
 
 class DecryptionDeps(Protocol):

@@ -15,8 +15,6 @@ from api.dispatch.backup_repository import use_repository
 from api.dispatch.call import Call
 from api.dispatch.stored_backups import select_readable_backups, select_readable_ranges
 from api.http.errors import Conflict, NotFound
-from api.restores.selected_volumes import explain_other_major_version, select_volumes
-from api.restores.submission import LoadedRecoveryPoint, load_recovery_point
 from consensus.encoding.timestamp import format_utc
 from consensus.model.backup import BackupResult, BackupSchedule, DirectoryTarget
 from consensus.model.backup_policy import POLICY_ARCHIVE, PointResult
@@ -48,6 +46,8 @@ from runtime.volumes.backups.naming_and_retention import (
 from runtime.volumes.gateway import LIST_STORED_BACKUPS
 from runtime.volumes.mirrors.services import MIRROR_STATUS
 from runtime.volumes.results import VolumeError
+lazy from api.restores.selected_volumes import explain_other_major_version, select_volumes
+lazy from api.restores.submission import LoadedRecoveryPoint, load_recovery_point
 
 SourceKind = Literal["replica", "kept", "wal", "point", "backup", "empty"]
 _PREFERENCE: Sequence[SourceKind] = ("empty", "backup", "point", "wal", "kept", "replica")

@@ -39,14 +39,14 @@ from consensus.queries.backups.stack_backups import (
 )
 from runtime.backups.capture.rpcs import PROBE
 from runtime.backups.repository.errors import NoRepository, RepositoryExists, WrongPassphrase
-from runtime.backups.repository.key_file import KEY_FILE, read_key_file, unwrap_key
 from runtime.backups.repository.object_names import CLUSTERS
 from runtime.backups.repository.repository import Repository
-from runtime.stores.location import open_location
 from runtime.stores.retries import limit_retries_to_seconds
-from runtime.stores.s3_store import S3Store
 from runtime.stores.store import DeletionRefused, StoreError
 from runtime.volumes.results import VolumeError
+lazy from runtime.backups.repository.key_file import KEY_FILE, read_key_file, unwrap_key
+lazy from runtime.stores.location import open_location
+lazy from runtime.stores.s3_store import S3Store
 
 _Passphrase = Annotated[str, Meta(min_length=1, max_length=4096)]
 

@@ -1,6 +1,6 @@
 """API routes for the catalogue of app templates: its sources, their templates, and the installed stacks.
 
-The handlers import lazily, so that a daemon which never uses the catalogue does not load it.
+The catalogue is imported lazily, so that a daemon which never uses it does not load it.
 """
 
 from collections import Counter

@@ -8,9 +8,6 @@ from api.dispatch.call import Call
 from api.http.errors import Conflict, InvalidRequest
 from api.http.responses import Response
 from api.resources.route import Route
-from api.restores.cloning import prepare_clone
-from api.restores.data_rollback import prepare_data_rollback, prepare_rollback_from_backup
-from api.restores.submission import admit_and_commit_restore, authorise_restore
 from api.routes.backups import list_permitted_stacks
 from api.routes.restores import (
     PointChoice,
@@ -28,6 +25,9 @@ from consensus.queries.backups.backup_checks import has_testable_backup
 from consensus.queries.backups.stack_backups import explain_suspended_backups
 from consensus.store.state import State
 from consensus.store.tables import list_keys
+lazy from api.restores.cloning import prepare_clone
+lazy from api.restores.data_rollback import prepare_data_rollback, prepare_rollback_from_backup
+lazy from api.restores.submission import admit_and_commit_restore, authorise_restore
 
 
 class DataRollbackBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):

@@ -21,7 +21,6 @@ from api.http.streamed_bodies import LongRunningBody
 from api.resources.listing import ListEndpointSpec
 from api.resources.resource_type import ResourceType
 from api.resources.route import Route
-from api.stacks.build_secret_substitution import list_substitutable_fields, substitute_build_secrets
 from api.stacks.source.stored_variables import list_secret_variables
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.commands import RemoveImageName
@@ -34,6 +33,7 @@ from consensus.model.node import NodeStatus
 from consensus.model.secret_references import PREFIX, mask_secret_values
 from consensus.store.state import State
 from runtime.engine.image_build import BuildCredentials, BuildEvent, BuildOptions, BuildRequest, ImageName
+lazy from api.stacks.build_secret_substitution import list_substitutable_fields, substitute_build_secrets
 lazy from api.stacks.build_secret_values import add_secrets_digest, list_build_database_passwords
 
 BUILD_EVENTS_MEDIA_TYPE = "application/x-ndjson"

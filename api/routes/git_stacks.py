@@ -16,8 +16,6 @@ from api.resources.name_resolution import get_read_permission
 from api.resources.route import Route
 from api.routes.new_stacks import choose_main_or_default_branch
 from api.routes.stacks import parse_stack_name, plan_git_disconnect
-from api.stacks.settings.rollback import list_variables_changed_since_deploy
-from api.stacks.settings.rollback_secrets import warn_of_secrets_in_commit
 from api.views.pipeline import PipelineDetail
 from api.views.stack_git_source import StackSourceBody
 from consensus.apply.pipeline_run import runs_of
@@ -33,6 +31,8 @@ from consensus.queries.deploys.stack_deploys import list_deploys
 from consensus.queries.namespace_authorization import make_namespace_lookup
 from consensus.store.name_resolution import find_row_key
 from consensus.store.state import State
+lazy from api.stacks.settings.rollback import list_variables_changed_since_deploy
+lazy from api.stacks.settings.rollback_secrets import warn_of_secrets_in_commit
 
 _DEPLOY_PERMISSION = RequiredPermission(Access.OPERATE, "apps:create")
 

@@ -12,10 +12,9 @@ from api.deploy_engine.model.decrypted import DecryptedValue, DecryptedValues
 from api.deploy_engine.model.desired_state import OWNER
 from api.dispatch.call import Call
 from api.dispatch.resource_routes import make_list_route
-from api.formats.helm import masking, secret_redaction
+from api.formats.helm import masking
 from api.formats.helm.chart_sources import ChartSource, render_chart
 from api.formats.helm.charts.model import RenderedChart, overlay_values
-from api.formats.helm.hooks import Hook, is_hook, list_hooks
 from api.formats.helm.releases import (
     VIEW_VALUES_PERMISSION,
     Revision,
@@ -29,7 +28,6 @@ from api.formats.helm.releases import (
     read_release_progress,
     read_revision_status,
 )
-from api.formats.helm.resource_policy import find_leftover_secrets
 from api.http.errors import Conflict, InvalidRequest, NotFound, Timeout
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
@@ -39,7 +37,6 @@ from api.resources.resource_type import ReadContext, ResourceType
 from api.resources.route import Route
 from api.routes.helm_charts import NAMESPACE
 from api.specs.stored_input_guard import limit_to_author_permissions
-from api.stacks.release_changes import ChangeOptions, ReleaseChange
 from api.stacks.source.stored_variables import list_secret_variables
 from consensus.authorization.access import VIEW_ENV, Access
 from consensus.encoding.timestamp import format_utc
@@ -52,6 +49,10 @@ from consensus.queries.namespace_authorization import make_namespace_lookup
 from consensus.store.name_resolution import find_or_make_row_key
 from consensus.store.state import State
 from consensus.store.tables import list_rows_by_label
+lazy from api.formats.helm import secret_redaction
+lazy from api.formats.helm.hooks import Hook, is_hook, list_hooks
+lazy from api.formats.helm.resource_policy import find_leftover_secrets
+lazy from api.stacks.release_changes import ChangeOptions, ReleaseChange
 
 _RESPONSE_WAIT_S = 25.0
 """How long a request waits for hooks before it responds. Proxies often cut connections after 30 or 60 s."""

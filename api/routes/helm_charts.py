@@ -7,10 +7,9 @@ import trio
 from msgspec import Struct, field
 
 from api.dispatch.call import Call
-from api.formats.helm import masking, secret_redaction
+from api.formats.helm import masking
 from api.formats.helm.chart_sources import ChartSource, fetch_chart_archive, render_chart, translate_chart_errors
 from api.formats.helm.charts.model import ChartRepository, ChartSearchCriteria, ChartVersion
-from api.formats.helm.charts.service import HelmChartService
 from api.formats.helm.releases import VIEW_VALUES_PERMISSION, find_deployed_revision, find_release_secret, load_revision
 from api.formats.helm.repositories import list_repository_names, load_repository
 from api.http.errors import ApiError
@@ -20,6 +19,8 @@ from api.resources.route import Route
 from api.stacks.source.stored_variables import list_secret_variables
 from consensus.authorization.access import VIEW_ENV, Access
 from consensus.model.namespace import DEFAULT, Name
+lazy from api.formats.helm import secret_redaction
+lazy from api.formats.helm.charts.service import HelmChartService
 
 NAMESPACE = Parameter("namespace", description="the namespace of the release; by default `default`")
 

@@ -18,21 +18,21 @@ from api.deploy_engine.settings.secret_variable_access import authorize_and_sele
 from api.deploy_engine.settings.store import load_settings_for_next_deploy
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
-from api.formats.compose.secret_fields import select_exposed_secrets
-from api.formats.kubernetes.manifests import expand_list_objects, is_named, read_metadata, translate_manifests
-from api.formats.kubernetes.previous_manifests import drop_settings_from_manifests, list_affected_existing_apps
-from api.formats.kubernetes.secret_fields import substitute_and_translate
-from api.formats.kubernetes.stored_data_guard import translate_with_escalation_guard
 from api.http.errors import InvalidRequest
 from api.http.responses import Response
 from api.resources.route import Route
-from api.stacks.source.rendered_specs import load_source_and_rendered_specs
 from api.stacks.source.stored_variables import list_secret_variables
 from api.views.stack import LABEL
 from consensus.authorization.access import Access
 from consensus.model.namespace import DEFAULT, Name
 from consensus.model.stack_deploy import Timeout
 from consensus.model.stack_rendering import StoredSource
+lazy from api.formats.compose.secret_fields import select_exposed_secrets
+lazy from api.formats.kubernetes.manifests import expand_list_objects, is_named, read_metadata, translate_manifests
+lazy from api.formats.kubernetes.previous_manifests import drop_settings_from_manifests, list_affected_existing_apps
+lazy from api.formats.kubernetes.secret_fields import substitute_and_translate
+lazy from api.formats.kubernetes.stored_data_guard import translate_with_escalation_guard
+lazy from api.stacks.source.rendered_specs import load_source_and_rendered_specs
 
 
 class ManifestsBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

@@ -37,9 +37,9 @@ from consensus.model.secret import SecretUnavailable
 from consensus.model.setting import read_settings_section
 from consensus.model.ssh import parse_host_keys
 from consensus.queries.network.domains import get_api_domain
-from runtime.pipelines.checkout import CheckoutOptions, Repository
 from runtime.pipelines.deps import open_repository
 from runtime.pipelines.git_urls import CheckoutFailed
+lazy from runtime.pipelines.checkout import CheckoutOptions, Repository
 
 _DEPLOY_PERMISSION = RequiredPermission(Access.OPERATE, "apps:create")
 _TIMEOUT_S = 90.0

@@ -13,11 +13,8 @@ from api.http.responses import Response
 from api.resources.listing import ListEndpointSpec
 from api.resources.name_resolution import get_read_permission
 from api.resources.route import Route
-from api.restores import host_paths, submission
-from api.restores.image_overrides import replace_images
+from api.restores import host_paths
 from api.restores.saved_deploy_state import skip_migrations
-from api.restores.selected_volumes import require_restorable_volumes, select_volumes
-from api.restores.stack_replacement import SwapPlan
 from api.routes.backup_policy import parse_backup_target
 from api.views.backup_schedule import S3Body
 from api.views.stack_restore import RestoreDetail, make_restore_detail
@@ -34,9 +31,13 @@ from consensus.queries.backups.stack_backups import NO_POLICY, is_covered_by_pol
 from consensus.store.state import State
 from runtime.backups.repository.errors import NoRepository, WrongPassphrase
 from runtime.backups.repository.repository import Repository
-from runtime.stores.location import open_location
 from runtime.stores.retries import limit_retries_to_seconds
 from runtime.stores.store import StoreError
+lazy from api.restores import submission
+lazy from api.restores.image_overrides import replace_images
+lazy from api.restores.selected_volumes import require_restorable_volumes, select_volumes
+lazy from api.restores.stack_replacement import SwapPlan
+lazy from runtime.stores.location import open_location
 
 PointChoice = Annotated[str, Meta(min_length=1, max_length=100)]
 ImageName = Annotated[str, Meta(min_length=1, max_length=512)]

@@ -12,7 +12,6 @@ from api.resources.listing import ListEndpointSpec
 from api.resources.route import Route
 from api.routes.stacks import require_visible_stack_apps
 from api.stacks.compose_deploy import StackAnswer
-from api.stacks.rollbacks import prepare_checkpoint_rollback, run_rollback
 from api.views.stack import LazyStackView, apps_by_stack
 from api.views.stack_deploy import StackDeployDetail, StackDeployItem, make_stack_deploy_detail, make_stack_deploy_item
 from consensus.authorization.access import Access, RequiredPermission
@@ -20,6 +19,7 @@ from consensus.commands import AdvanceStackDeploy
 from consensus.log.feature_levels import STORED_DECISIONS
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus, Timeout, make_deploy_id
 from consensus.queries.deploys.stack_deploys import find_newest_deploy, find_rollback_checkpoint, list_deploys
+lazy from api.stacks.rollbacks import prepare_checkpoint_rollback, run_rollback
 
 
 class StackRedeployBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):

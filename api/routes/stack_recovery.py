@@ -13,14 +13,6 @@ from api.http.leader_contact import is_cut_off_from_leader
 from api.http.responses import Response
 from api.interfaces.next_step import NextStep
 from api.resources.route import Route
-from api.restores import submission
-from api.restores.recovery_plan import (
-    RecoveryItem,
-    RecoveryPlan,
-    list_unfenced_nodes,
-    make_recovery_restore,
-    plan_recovery,
-)
 from api.restores.recovery_sources import SourceKind, find_sources
 from api.routes.restores import require_visible_stack_name
 from api.routes.volume_copies import authorise_co_mounted_volumes
@@ -39,6 +31,14 @@ from consensus.queries.nodes.forced_recovery import has_not_rejoined_since_recov
 from consensus.queries.volumes.copy_records import is_node_lost_or_removed
 from consensus.store.state import State
 from consensus.store.tables import list_keys
+lazy from api.restores import submission
+lazy from api.restores.recovery_plan import (
+    RecoveryItem,
+    RecoveryPlan,
+    list_unfenced_nodes,
+    make_recovery_restore,
+    plan_recovery,
+)
 
 _DETECTION_TIMEOUT_S = 20.0
 _SAME_TIME_S = 60.0

@@ -12,7 +12,6 @@ from api.resources.route import Route
 from api.routes.stacks import parse_stack_name, require_visible_stack_apps
 from api.stacks.compose_deploy import StackAnswer
 from api.stacks.settings.view import StackSettingsAnswer, describe_settings
-from api.stacks.settings_change import change_settings
 from api.stacks.source.stored_files import load_files
 from api.views.stack import LABEL
 from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
@@ -26,6 +25,7 @@ from consensus.queries.deploys.stack_deploys import find_newest_settings_version
 from consensus.queries.volumes.data_transfers import list_mounted_paths
 from consensus.store.tables import list_rows_by_label
 lazy from api.formats.detection.runtime_versions import read_versions
+lazy from api.stacks.settings_change import change_settings
 
 
 class StackVariablesAnswer(Struct, frozen=True):

@@ -27,7 +27,6 @@ from api.dispatch.batch import DeployMetadataWrite, Operation, run_atomically
 from api.dispatch.call import Call
 from api.dispatch.resource_routes import make_resource_list_page
 from api.formats.compose.files import ComposeAnswer, ComposeFiles
-from api.formats.compose.translation import ExistingObjects, list_existing_stack_objects
 from api.formats.helm.releases import find_release_secret
 from api.formats.helm.storage_secrets import plan_secret_deletion
 from api.http.errors import Conflict, InvalidRequest, NotFound
@@ -40,9 +39,6 @@ from api.resources.resource_type import ReadContext, ResourceType
 from api.resources.route import Route
 from api.routes.containers import LOG_PARAMETERS, LOG_STREAMS, LogsAnswer, respond_with_logs
 from api.stacks.compose_deploy import StackAnswer, StackBody, authorise_source_files, deploy_project
-from api.stacks.rollbacks import undo_last_deploy
-from api.stacks.settings.export import export_settings_to_files
-from api.stacks.source.rendered_specs import collect_deployed_objects, load_settings_and_rendering
 from api.stacks.source.stored_files import load_files, plan_file_storage
 from api.stacks.source.stored_variables import list_secret_variables
 from api.views.job import list_stack_jobs
@@ -77,6 +73,10 @@ from consensus.store import secondary_indexes
 from consensus.store.state import State
 from consensus.store.tables import list_rows_by_label
 lazy from api.formats.compose.server_side_parsing import read_project
+lazy from api.formats.compose.translation import ExistingObjects, list_existing_stack_objects
+lazy from api.stacks.rollbacks import undo_last_deploy
+lazy from api.stacks.settings.export import export_settings_to_files
+lazy from api.stacks.source.rendered_specs import collect_deployed_objects, load_settings_and_rendering
 
 _STACK_CONTENT_TABLES = ("apps", "jobs", "volumes")
 

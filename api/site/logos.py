@@ -9,6 +9,7 @@ from api.dispatch.call import SharedApiServices
 from api.http.errors import NotFound
 from api.http.request import Request
 from api.http.responses import Reply, make_reply
+from runtime.preloading import load
 lazy from api.stacks.catalog import logo_cache, logo_files
 
 _HEADERS = {
@@ -33,6 +34,7 @@ async def serve_template_logo(services: SharedApiServices, request: Request) -> 
         or not hmac.compare_digest(parts[3], source.logo_url_token)
     ):
         return None
+    await load(lambda: (logo_cache, logo_files))
     data = await services.get_or_create_singleton(logo_cache.LogoCache).read(services, source, parts[4])
     if (media_type := logo_files.detect_media_type(data)) is None:
         raise NotFound(f"this node has no logo of template {parts[4]!r}")

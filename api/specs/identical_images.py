@@ -7,7 +7,6 @@ change.
 from msgspec.structs import replace
 
 from api.deps import CompareImages
-from api.dispatch.call import Call
 from api.specs.image_digest_pinning import ResolvedDigests, list_unresolved_images, strip_image_digests
 from consensus.apply.name_resolution import to_user_facing_spec
 from consensus.apply.rollout import are_replicas_compatible
@@ -17,6 +16,7 @@ from consensus.model.architecture import normalize_architecture
 from consensus.model.image_pin import digests_by_image
 from consensus.model.workload import WorkloadSpec
 from consensus.store.state import State
+lazy from api.dispatch.call import Call
 
 
 def list_replica_architectures(state: State, stored: WorkloadSpec, *, may_move: bool = False) -> frozenset[str]:

@@ -17,7 +17,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.deps import ImageMissing, ImageUnresolved
-from api.dispatch.call import Call
 from api.specs.parallel_image_lookup import run_concurrently_for_each
 from consensus.log.feature_levels import FIELDS_SINCE
 from consensus.model.app_spec import AppSpec
@@ -28,6 +27,7 @@ from consensus.model.side_container import SideContainer
 from consensus.model.update_strategy import Strategy
 from consensus.model.workload import WorkloadSpec
 from consensus.store.state import State
+lazy from api.dispatch.call import Call
 
 
 class ResolvedDigests(Struct, frozen=True):

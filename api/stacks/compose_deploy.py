@@ -25,14 +25,9 @@ from api.deploy_engine.settings.secret_variable_access import authorize_and_sele
 from api.deploy_engine.settings.store import load_settings_for_next_deploy
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
-from api.formats.compose.extensions.backup_settings import build_backup_settings_request
-from api.formats.compose.extensions.routes import EXTENSION
 from api.formats.compose.files import ComposeFiles
 from api.formats.compose.loader.built_images import GENERATED_MARKER, is_php_site, is_saved_php_site
 from api.formats.compose.mounts.facts import ProjectFacts
-from api.formats.compose.networks import warn_if_isolation_unenforced
-from api.formats.compose.secret_fields import select_exposed_secrets, substitute_secret_values
-from api.formats.compose.translation import ExistingObjects, list_existing_stack_objects, translate_stack
 from api.http.errors import ApiError, Conflict, InvalidRequest, PermissionDenied, to_api_error
 from api.resources.name_resolution import get_read_permission
 from api.stacks.adoption.messages import AdoptionPlan, AdoptionRequest
@@ -40,8 +35,6 @@ from api.stacks.host_path_warnings import find_host_paths, warn_about_host_paths
 from api.stacks.project_collisions import exempt_other_projects_from_prune
 from api.stacks.shared_volumes import warn_about_same_name_volumes
 from api.stacks.source.decrypted_values import extract_decrypted_values
-from api.stacks.source.reinterpolation import compare_interpolations, read_files
-from api.stacks.source.rendered_specs import load_source_and_rendered_specs, reinterpolate_source
 from api.stacks.source.stored_files import plan_file_storage
 from api.views.stack import (
     LABEL,
@@ -60,13 +53,20 @@ from consensus.queries.stacks.owned_objects import format_external_label_entry
 from consensus.queries.volumes.adoptions import explain_block_by_adoption
 from consensus.store.state import State
 from consensus.store.tables import list_rows_by_label
+lazy from api.formats.compose.extensions.backup_settings import build_backup_settings_request
+lazy from api.formats.compose.extensions.routes import EXTENSION
+lazy from api.formats.compose.networks import warn_if_isolation_unenforced
+lazy from api.formats.compose.secret_fields import select_exposed_secrets, substitute_secret_values
 lazy from api.formats.compose.server_side_parsing import read_project
+lazy from api.formats.compose.translation import ExistingObjects, list_existing_stack_objects, translate_stack
 lazy from api.stacks.adoption.planner import describe_plan, plan_adoption
 lazy from api.stacks.adoption.project_search import warn_about_competing_project
 lazy from api.stacks.build_settings import warn_if_client_ignored_settings
 lazy from api.stacks.mounts.checking import check_deployed_mounts
 lazy from api.stacks.mounts.hidden_site_files import check_first_mounts, check_hidden_site_files
 lazy from api.stacks.mounts.upload_nodes import choose_upload_nodes
+lazy from api.stacks.source.reinterpolation import compare_interpolations, read_files
+lazy from api.stacks.source.rendered_specs import load_source_and_rendered_specs, reinterpolate_source
 
 log = structlog.get_logger()
 

@@ -20,12 +20,9 @@ from api.deploy_engine.commit.submission import validate_and_split_plan
 from api.deploy_engine.plan.changes import DISMISS, PlannedChange, convert_pinned_versions_for_request, to_request_spec
 from api.deploy_engine.plan.pauses import select_pauses_for_rollback, select_pauses_for_run, select_suspended_jobs
 from api.deploy_engine.plan.stages import DeployPlan, FirstStage, plan_adoption_stage
-from api.deploy_engine.rollback.restoring import omit_objects, plan_object_restore
 from api.dispatch.call import Call, SharedApiServices
 from api.http.errors import Conflict
 from api.http.query import Query
-from api.stacks.rollbacks import mark_newer_objects_deleted, prepare_checkpoint_rollback
-from api.stacks.settings.rollback import plan_exact_settings_restore, plan_settings_rollback
 from api.stacks.source.stored_files import plan_restore_files
 from consensus.apply.stack_change_blockers import find_target_spec
 from consensus.authorization.namespace_scope import EVERYWHERE
@@ -37,6 +34,10 @@ from consensus.queries.apps.dependencies import is_migration
 from consensus.queries.backups.restores import was_restored_while_queued
 from consensus.queries.deploys.stack_deploys import find_rollback_checkpoint, find_row_by_name
 from consensus.store.state import State
+from runtime.preloading import preloaded
+lazy from api.deploy_engine.rollback.restoring import omit_objects, plan_object_restore
+lazy from api.stacks.rollbacks import mark_newer_objects_deleted, prepare_checkpoint_rollback
+lazy from api.stacks.settings.rollback import plan_exact_settings_restore, plan_settings_rollback
 
 
 async def start_queued_deploy(services: SharedApiServices, row: StackDeploy) -> None:
@@ -62,6 +63,7 @@ async def start_queued_deploy(services: SharedApiServices, row: StackDeploy) -> 
     await _commit_deploy_step(call, row, plan, now, first, StackDeployStatus.APPLYING)
 
 
+@preloaded
 async def _start_deploy_after_restore(call: Call, row: StackDeploy) -> None:
     """Start a deploy that was queued behind a restore.
 
@@ -113,6 +115,7 @@ async def roll_back(services: SharedApiServices, row: StackDeploy) -> None:
     await _roll_back_to_checkpoint(call, row, StackDeployStatus.ROLLING_BACK)
 
 
+@preloaded
 async def _roll_back_to_checkpoint(call: Call, row: StackDeploy, status: StackDeployStatus) -> None:
     known = find_rollback_checkpoint(call.state, row)
     if known is None:

@@ -23,7 +23,6 @@ from api.deploy_engine.rendering import Provenance, render_files_with_settings
 from api.deploy_engine.settings.secret_variable_access import authorize_and_select_secret_values
 from api.deploy_engine.settings.store import load_settings_for_next_deploy
 from api.dispatch.call import Call
-from api.formats.compose.translation import translate_stack
 from api.http.errors import InvalidRequest
 from api.seeded_random import RANDOM
 from api.specs.retained_digests import RunningImageDigests
@@ -42,6 +41,7 @@ from consensus.queries.namespace_authorization import make_namespace_lookup
 from consensus.store.name_resolution import find_or_make_row_key
 from consensus.store.state import State
 from runtime.engine.image_metadata import ImageFacts
+lazy from api.formats.compose.translation import translate_stack
 lazy from api.stacks.mounts.checking import check_deployed_mounts
 
 _KINDS: Mapping[str, Literal["secret", "config-file"]] = {"secrets": "secret", "config_files": "config-file"}

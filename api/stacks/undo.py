@@ -7,18 +7,10 @@ from msgspec.structs import asdict, replace
 from api.deploy_engine.check.loss_warnings import warn_of_unmounted_volumes
 from api.deploy_engine.model.route_guards import format_route
 from api.deploy_engine.plan.changes import PlannedChange
-from api.deploy_engine.render.settings import list_volume_mounts
-from api.deploy_engine.settings.rollback_merge import (
-    list_changed_variables,
-    list_secret_variable_names,
-    merge_rollback_settings,
-)
 from api.deploy_engine.settings.store import load_own_settings, load_settings_version
 from api.dispatch.call import Call
 from api.http.errors import Conflict
 from api.stacks.compose_deploy import StackAnswer
-from api.stacks.rollbacks import DeployRollback, run_rollback
-from api.stacks.source.rendered_specs import collect_deployed_objects
 from api.views.stack_history import describe_history_entry, describe_version_origin
 from consensus.apply.manual_changes import list_changed_fields, map_manual_changes
 from consensus.apply.name_resolution import to_user_facing_spec
@@ -34,6 +26,14 @@ from consensus.queries.deploys.stack_deploys import list_deploys
 from consensus.queries.deploys.stack_state import find_current_deploy
 from consensus.queries.stacks.stack_history import HistoryEntry, list_history_entries
 from consensus.store.state import State
+lazy from api.deploy_engine.render.settings import list_volume_mounts
+lazy from api.deploy_engine.settings.rollback_merge import (
+    list_changed_variables,
+    list_secret_variable_names,
+    merge_rollback_settings,
+)
+lazy from api.stacks.rollbacks import DeployRollback, run_rollback
+lazy from api.stacks.source.rendered_specs import collect_deployed_objects
 
 _SETTLED_STATUSES = (StackDeployStatus.SUCCEEDED, StackDeployStatus.ROLLING_BACK, StackDeployStatus.ROLLED_BACK)
 """Deploy statuses that leave the stack on one version. With any other status, it may run a mix of two."""

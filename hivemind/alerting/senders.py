@@ -18,6 +18,7 @@ from hivemind.alerting.pending_notifications import AlertNotification
 from hivemind.exports.delivery import TargetAway, TargetRefuses
 from hivemind.exports.http_target import fetch_response, make_authorization_header
 from hivemind.exports.response_classification import raise_unless_success
+from runtime.preloading import preloaded
 from runtime.request_errors import describe_error
 from runtime.ssrf_protection import UserUrlGuard
 
@@ -62,6 +63,7 @@ class NotificationSender:
         except (TargetAway, TargetRefuses) as error:
             return str(error)
 
+    @preloaded
     async def send(self, receiver: AlertReceiver, notice: AlertNotification) -> str:
         """Send `notice` to `receiver`. Return a description of any refused email recipients, or "" if there are none.
 

@@ -1,22 +1,26 @@
 """Runs this node's HTTP API server, with or without TLS."""
 
 from collections.abc import AsyncIterable, Callable
+from functools import cached_property
 
 import trio
 from msgspec.structs import replace
 
 from api import deps as api_deps
-from api.app import create_app
-from api.http.hypercorn_fixes.connection import TlsSettings
-from api.serve import Accept, ServeConfig, serve
 from hivemind.api_server.tls import ApiCertificates
 from hivemind.config import DaemonConfig
 from runtime.network.floating_listeners import FloatingAddressWatcher
 from runtime.network.tcp_proxy import listen_tcp
+from runtime.preloading import load
 from runtime.registry.listener import RegistryListener
 from runtime.supervision.error_boundary import report_error
 from runtime.supervision.restarts import ReusableTaskStatus
 from runtime.supervision.supervisor import Component
+lazy from api.app import Api, build_url_matcher, create_app
+lazy from api.catalog import get_route_table
+lazy from api.dispatch.call import SharedApiServices
+lazy from api.http.hypercorn_fixes.connection import TlsSettings
+lazy from api.serve import Accept, ServeConfig, serve
 
 GRACE_S = 6.0
 """How long in-flight requests may continue during shutdown. This keeps the whole shutdown under 10 s."""
@@ -46,21 +50,23 @@ class ApiServer:
         self._config = config
         if certificates is not None:
             deps = replace(deps, public_key_pin=certificates.public_key_pin)
-        # Build the app now, before the node joins gossip, so that this slow step does not stall gossip.
-        self._app = create_app(replace(deps, contain=report_error))
-        self.services = self._app.dispatcher.services
+        self.deps = replace(deps, contain=report_error)
         self._certificates = certificates
         self._door = door
         self._proxied = proxied
         self._from_runs = from_runs
         self._floating = floating
-        self._tls = (
-            None
-            if certificates is None
-            else TlsSettings(context=certificates.context, also_plain=config.accepts_plain_http)
-        )
         self.shutdown = trio.Event()
         self._running = trio.Lock()
+
+    @cached_property
+    def _app(self) -> Api:
+        return create_app(self.deps)
+
+    async def load_app(self) -> SharedApiServices:
+        """Import the routes and the HTTP server in a thread, and build the application. Call this before `run`."""
+        await load(lambda: (serve, build_url_matcher(get_route_table())))
+        return self._app.dispatcher.services
 
     async def prepare_tls(self) -> list[Component]:
         """Load the TLS files, and return the background components that keep them up to date.
@@ -73,13 +79,18 @@ class ApiServer:
     async def run(self, started: Callable[[], None]) -> None:
         """Serve requests, and call `started` once the port is open. Raises OSError if the address cannot be bound."""
         self._door.answer_user = self._app.serve_registry
+        tls = (
+            None
+            if self._certificates is None
+            else TlsSettings(context=self._certificates.context, also_plain=self._config.accepts_plain_http)
+        )
         async with self._running:
             await serve(
                 self._app,
                 bind=[(self._config.bind, self._config.api_port)],
                 shutdown=self.shutdown,
                 config=ServeConfig(grace_s=GRACE_S),
-                tls=self._tls,
+                tls=tls,
                 proxied=self._proxied,
                 from_runs=self._from_runs,
                 accept_more=self._listen_on_floating_ips,

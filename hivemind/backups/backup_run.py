@@ -33,9 +33,6 @@ from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 from hivemind.backups.consistent_capture import StackCapture
-from hivemind.backups.dump_presets import find_dump_preset
-from hivemind.backups.images import StackImageBackup
-from hivemind.backups.inventory_recording import record_inventory
 from hivemind.backups.retention_safeguards import list_points_exempt_from_pruning, warn_of_shrinkage
 from hivemind.backups.site_files import OmittedFiles
 from runtime.backups.capture.rpcs import CHECK_PATH
@@ -43,8 +40,12 @@ from runtime.backups.repository.integrity_findings import IntegrityFindings
 from runtime.backups.repository.repository import Repository
 from runtime.backups.repository_opener import RepositoryOpener
 from runtime.peers.rpc import NodeRpc
+from runtime.preloading import preloaded
 from runtime.stores.store import StoreError
 from runtime.volumes.results import VolumeBusy, VolumeError, VolumeNotHere, VolumeUnreachable
+lazy from hivemind.backups.dump_presets import find_dump_preset
+lazy from hivemind.backups.images import StackImageBackup
+lazy from hivemind.backups.inventory_recording import record_inventory
 
 _DEPLOY_WAIT_S = 600.0
 _DUMPS_IN_A_ROW = 7
@@ -169,6 +170,7 @@ class StackBackupRun:
         fits = limit_bytes is None or all(each.stored_bytes <= limit_bytes for each in points[:1])
         return fits and await repository.has_marked_damage(stack)
 
+    @preloaded
     async def _capture_and_store(self) -> PointReport:
         fsm, stack, repository = self._deps.fsm, self._stack, self._deps.repositories.open()
         paths, unread = await self._locate_readable_host_paths()

@@ -26,7 +26,6 @@ from consensus.queries.backups.stack_backups import apply_existence_check, find_
 from consensus.replica.background_proposals import retry_until_committed, try_propose_all
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
-from runtime.backups.completeness.check import ClusterContents, Loss, Scope, format_losses
 from runtime.backups.integrity_checks import (
     REQUEST_WAIT_S,
     CheckProgress,
@@ -39,6 +38,7 @@ from runtime.backups.repository.repository import Repository
 from runtime.stores.retries import StoreUnavailable, limit_retries_to_seconds
 from runtime.stores.store import StoreError
 from runtime.supervision.error_boundary import catch_and_report
+lazy from runtime.backups.completeness.check import ClusterContents, Loss, Scope, format_losses
 
 log = structlog.get_logger()
 

@@ -23,10 +23,11 @@ from consensus.queries.namespace_contents import has_contents
 from consensus.replica.background_proposals import retry_until_committed, try_propose
 from consensus.replica.proposer import Proposer
 from consensus.store import secondary_indexes
-from hivemind.backups.recovery_point_verifier import CheckState, IsInRegistry
 from hivemind.orchestrator.leader_only import run_while_leader
 from hivemind.orchestrator.raft_view import RaftView
+from runtime.preloading import preloaded
 from runtime.supervision.error_boundary import catch_and_report, explain_unexpected_error, report_error
+lazy from hivemind.backups.recovery_point_verifier import CheckState, IsInRegistry
 lazy from hivemind.backups.restore_test_run import RestoreTestRun
 
 _SWEEP_S = 60.0
@@ -93,6 +94,7 @@ class RestoreTestDriver:
             await trio.lowlevel.checkpoint()
         return None
 
+    @preloaded
     async def _run_restore_test(self, stack: str) -> None:
         row, now_s = get_stack_backup_state(self._fsm.state, stack), self._services.deps.now_s()
         wanted, is_requested = row.tests.wanted_point, row.tests.is_requested

@@ -14,16 +14,18 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from msgspec import Struct
 from nacl.exceptions import CryptoError
+lazy import httpcore2
 
 from consensus.commands import RecordAcmeAccount
 from consensus.model.certificate import AcmeAccount
 from consensus.model.domain_settings import DomainSettings
 from consensus.replica.state_machine import StateMachine
 from hivemind.certificates import pem
-from hivemind.certificates.acme import ACCOUNT_ERRORS, AcmeClient, AcmeError, ExternalAccount
 from hivemind.credentials.data_keys import DataKeyCipher
 from hivemind.peer.ca import ClusterCA, encode_private_key_pem
 from runtime.outgoing_tls import make_client_context
+from runtime.preloading import load
+lazy from hivemind.certificates.acme import ACCOUNT_ERRORS, AcmeClient, AcmeError, ExternalAccount
 
 log = structlog.get_logger()
 
@@ -87,6 +89,7 @@ class AcmeAccounts:
             context = await trio.to_thread.run_sync(_make_tls_context, authorities)
         except (pem.Unusable, ssl.SSLError) as error:
             raise AcmeError(f"domains.acme_ca: {error}") from None
+        await load(lambda: httpcore2)  # httpx2 imports it on first use
         async with httpx2.AsyncClient(verify=context, timeout=_REQUEST_TIMEOUT_S) as http:
             async with self._registering:
                 account = self._fsm.state.acme_accounts.get(directory)

@@ -30,16 +30,12 @@ from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from hivemind.certificates import pem
-from hivemind.certificates.acme import AcmeClient, AcmeError, AcmeUnreachable, compute_renewal_id
 from hivemind.certificates.acme_accounts import AcmeAccounts, CredentialSources
-from hivemind.certificates.acme_order import PlacedOrder, fetch_challenge_responses
 from hivemind.certificates.acme_server_change import is_from_another_acme_server
 from hivemind.certificates.backoff import OrderTiming, compute_earliest_renewal_s
 from hivemind.certificates.challenge_readiness import ChallengeWaiter
 from hivemind.certificates.cluster_signed import issue_server_certificate
-from hivemind.certificates.dns_challenge_webhook import DnsChallengeProvider, WebhookDnsProvider
 from hivemind.certificates.dns_lookups import DnsLookups
-from hivemind.certificates.lego.dns_provider import LegoDnsProvider
 from hivemind.certificates.public_names import is_ip_address
 from hivemind.certificates.renewal_schedule import choose_issuer, list_plan_inputs, plan_certificates
 from hivemind.certificates.uploads import encrypt_certificate
@@ -48,7 +44,12 @@ from hivemind.orchestrator.leader_only import run_while_leader
 from hivemind.orchestrator.raft_view import RaftView
 from hivemind.peer.ca import encode_private_key_pem
 from runtime.peers.errors import CertificateInvalid
+from runtime.preloading import preloaded
 from runtime.supervision.error_boundary import report_error
+lazy from hivemind.certificates.acme import AcmeClient, AcmeError, AcmeUnreachable, compute_renewal_id
+lazy from hivemind.certificates.acme_order import PlacedOrder, fetch_challenge_responses
+lazy from hivemind.certificates.dns_challenge_webhook import DnsChallengeProvider, WebhookDnsProvider
+lazy from hivemind.certificates.lego.dns_provider import LegoDnsProvider
 
 log = structlog.get_logger()
 
@@ -153,7 +154,7 @@ class CertificateController:
             await self._fsm.watch.wait_until(partial(self._have_inputs_changed, list_plan_inputs(self._fsm.state)))
 
     def _have_inputs_changed(self, seen: tuple[object, ...]) -> bool:
-        return any(map(operator.is_not, list_plan_inputs(self._fsm.state), seen))
+        return any(map(operator.is_not, list_plan_inputs(self._fsm.state), seen, strict=True))
 
     async def _renew_undecryptable(self) -> None:
         """Request the renewal of certificates whose keys cannot be decrypted, for example after restoring a backup."""
@@ -291,6 +292,7 @@ class CertificateController:
             raise
         self._unreachable = None
 
+    @preloaded
     async def _obtain_from_acme(self, name: str, settings: DomainSettings) -> None:
         async with self._accounts.open_client(settings) as client:
             try:

@@ -2,13 +2,14 @@
 
 import secrets
 from collections.abc import Sequence
-from importlib import import_module
 
 import dns.exception
 import structlog
 import trio
 lazy from dns import asyncresolver, nameserver
 lazy from dns.resolver import NXDOMAIN, NoAnswer
+
+from runtime.preloading import load
 
 log = structlog.get_logger()
 
@@ -33,8 +34,7 @@ def challenge_record_name(domain: str) -> str:
 
 async def _import_resolver() -> None:
     """Lazily import dnspython's resolver modules. They take a MiB, and most nodes never use DNS-01 challenges."""
-    await trio.to_thread.run_sync(import_module, "dns.asyncresolver")
-    import_module("dns.nameserver")
+    await load(lambda: (asyncresolver, nameserver))
 
 
 class DnsLookups:

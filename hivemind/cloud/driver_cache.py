@@ -6,7 +6,6 @@ A driver is rebuilt when the provider's settings or its secret change.
 import random
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
-from importlib import import_module
 
 import httpx2
 import trio
@@ -19,6 +18,7 @@ from hivemind.cloud.driver import Driver
 from hivemind.cloud.error_translation import ErrorTranslatingAddressDriver, ErrorTranslatingDriver
 from hivemind.cloud.http_client import TIMEOUT_S
 from hivemind.cloud.prices import PriceList
+from runtime.preloading import load
 from runtime.ssrf_protection import UserUrlGuard
 from runtime.supervision.error_boundary import catch_and_report
 lazy from hivemind.cloud.driver_factory import DriverFactory
@@ -114,8 +114,7 @@ class DriverCache:
             return known
         async with self._opening:
             if self._client is None:
-                # In a thread, because the import would block the event loop.
-                await trio.to_thread.run_sync(import_module, "hivemind.cloud.driver_factory")
+                await load(lambda: DriverFactory)
                 self._client = await self._open.enter_async_context(self._urls.client(timeout_s=TIMEOUT_S))
         text = secret.decode("utf-8-sig", "replace").strip()
         driver, fetch = DriverFactory(self._open, self._metadata_url, self._rng).create(provider, text, self._client)

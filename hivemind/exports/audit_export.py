@@ -10,7 +10,6 @@ from collections.abc import Awaitable, Callable
 import msgspec
 import trio
 
-from api.routes.audit import make_audit_item
 from consensus.commands import MarkAuditExport
 from consensus.log.feature_levels import EXPORTED_AUDIT
 from consensus.model.audit import AUDIT_EXPORT, AuditRecord, ExportMark
@@ -19,8 +18,10 @@ from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from hivemind.exports.delivery import RetryingDelivery
 from hivemind.exports.log_lines import LogChunk, LogOrigin, LogPosition
-from hivemind.exports.log_shipper import LogShipper
 from runtime.container_access import LogLine
+from runtime.preloading import preloaded
+lazy from api.routes.audit import make_audit_item
+lazy from hivemind.exports.log_shipper import LogShipper
 
 BATCH_SIZE = 500
 MIN_BATCH_INTERVAL_S = 1.0
@@ -39,6 +40,7 @@ class AuditExport:
         self._proposer = proposer
         self.while_leading = while_leading
 
+    @preloaded
     async def send(self, courier: LogShipper, delivery: RetryingDelivery, begin_s: float) -> None:
         """Export the records from the Unix time `begin_s` onwards, until cancelled."""
         while self._fsm.state.feature_level < EXPORTED_AUDIT:

@@ -7,9 +7,11 @@ from types import TracebackType
 
 import httpx2
 import trio
+lazy import httpcore2
 
 from hivemind.exports.delivery import TargetAway
 from runtime.outgoing_tls import make_client_context
+from runtime.preloading import load
 from runtime.request_errors import REQUEST_ERRORS, describe_error
 
 TIMEOUT = httpx2.Timeout(60.0, connect=10.0)
@@ -35,6 +37,7 @@ class HttpTarget:
         # Unlike httpx2's default context, this one honours SSL_CERT_FILE and the system's certificates. Loading them
         # takes 40 ms.
         context = await trio.to_thread.run_sync(make_client_context)
+        await load(lambda: httpcore2)  # httpx2 imports it on first use
         self._client = httpx2.AsyncClient(timeout=TIMEOUT, trust_env=False, verify=context)
         return self
 

@@ -23,17 +23,18 @@ from consensus.model.task import NETWORK_HOLDER, Task, TaskState, TaskStatus
 from consensus.queries.security.owner_authorization import explain_stopped_delegate
 from consensus.replica.state_machine import StateMachine
 from hivemind.exports.audit_export import AuditExport
-from hivemind.exports.container_log import ContainerLogForwarder
 from hivemind.exports.delivery import RetryingDelivery, TargetAway, TargetRefuses
 from hivemind.exports.log_lines import START, LogChunk, LogOrigin
 from hivemind.exports.log_position_store import LogPositionStore
-from hivemind.exports.log_shipper import LogShipper
-from hivemind.exports.log_targets import open_log_target
 from hivemind.exports.reconfiguration import run_export_unless_suspended
 from runtime import labels
 from runtime.container_access import ContainerGone, GatewayError, LogLine
 from runtime.container_gateway.local_handlers import LocalContainerHandlers
+from runtime.preloading import preload
 from runtime.supervision.restarts import run_with_restarts
+lazy from hivemind.exports.container_log import ContainerLogForwarder
+lazy from hivemind.exports.log_shipper import LogShipper
+lazy from hivemind.exports.log_targets import open_log_target
 
 log = structlog.get_logger()
 
@@ -128,6 +129,7 @@ class LogExport:
         if not settings.endpoint or endpoint is None:  # None: the export was turned off in the meantime.
             self._positions.clear_and_delete_file()
             return
+        await preload(self._export_with_settings)
         async with (
             open_log_target(settings, lambda: self._read_credentials_secret(settings)) as target,
             trio.open_nursery() as nursery,

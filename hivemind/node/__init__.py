@@ -10,6 +10,7 @@ core.py                    the core services that all components depend on, such
 daemon.py                  runs a node: starts its components in order, and stops them on request or after the node has
                            left
 secret_config_values.py    provides the values of secrets and config files to this node's containers
+import_tuning.py           makes the daemon's imports faster and smaller
 memory_tuning.py           tunes the daemon's two memory managers: glibc's malloc and Python's garbage collector
 process.py                 the entry point: sets up logging, signals, the engine and the node's identity, then runs the
                            node

@@ -36,6 +36,8 @@ from runtime.waiting import wait_first
 log = structlog.get_logger()
 
 CLEAN_UP_TIMEOUT_S = 30.0
+_FIRST_LEASE_WAIT_S = 1.0
+"""How long the API's import waits for the first renewal of this node's volume leases."""
 
 
 class Daemon:
@@ -95,9 +97,14 @@ class Daemon:
             ]
         )
         await supervisor.start(await parts.api.prepare_tls())
+        caught_up_by_s = trio.current_time() + config.leader_wait_s
+        # Importing the API slows the event loop down, and after a crash the leases are about to expire.
+        with trio.move_on_after(min(_FIRST_LEASE_WAIT_S, config.leader_wait_s)):
+            await parts.containers.fences.wait_for_first_renewal()
+        await supervisor.start(map(self._skip_outbound_in_restore_dry_run, await parts.load_api_components()))
         # After a restart, the local state is stale. Wait for it to catch up, but continue with it if there is no
         # leader.
-        with trio.move_on_after(config.leader_wait_s), catch_and_report("the key of the secrets"):
+        with trio.move_on_at(caught_up_by_s), catch_and_report("the key of the secrets"):
             await parts.cluster.view.caught_up()
             # The secrets' key may have changed too. Without the current key, every submitted secret value would seem
             # new.

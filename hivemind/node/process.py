@@ -48,6 +48,7 @@ from runtime.engine.errors import EngineError
 from runtime.network.dns.standby_keeper import format_owner_id, get_standby_socket_path, terminate_standby
 from runtime.network.overlay.mode_selection import OverlayChoice, choose_overlay_mode
 from runtime.network.overlay.setup_lock import OverlayLock
+from runtime.preloading import enable_preloading
 
 log = structlog.get_logger()
 
@@ -125,7 +126,7 @@ async def _main(
 ) -> None:
     config.data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
     refuse_unrelated_files(config.data_dir)
-    with locked(config.data_dir):
+    with locked(config.data_dir), enable_preloading():
         set_storage_pool_location(config.data_dir, config.pool_dir)
         async with trio.open_nursery() as nursery:
             await nursery.start(signals.handle_signals, stop, nursery.cancel_scope, reload)

@@ -8,10 +8,10 @@ from consensus.model.cluster_image import ImageVersion
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.backoff import Backoff
-from runtime.backups.registry_images import download_image_blobs, restore_lost_images
 from runtime.backups.repository.repository import Repository
 from runtime.registry.cluster_store import Content
 from runtime.registry.maintenance_plan import is_ready
+lazy from runtime.backups.registry_images import download_image_blobs, restore_lost_images
 
 _POLL_INTERVAL_S = 60.0
 

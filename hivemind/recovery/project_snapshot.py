@@ -5,11 +5,13 @@ from msgspec.structs import replace
 from consensus.model.recovery_point import RecoveryPoint
 from hivemind.recovery.export.exportable_point import ExportError
 from runtime.backups.repository.repository import Repository
+from runtime.preloading import preloaded
 from runtime.stores.retries import StoreUnavailable
 from runtime.stores.store import StoreError
 lazy from hivemind.recovery.export.stacks import StackRecoveryPoint
 
 
+@preloaded
 async def add_compose_project_snapshot(
     repository: Repository, point: RecoveryPoint, contents: bytes
 ) -> tuple[RecoveryPoint, str]:

@@ -22,19 +22,20 @@ from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from consensus.store.tables import list_keys
-from hivemind.backups.inventory_recording import record_inventory
 from hivemind.credentials.sealing import MemberKeys
 from hivemind.recovery import user_changes
 from runtime.backups.clusters import saved_states
 from runtime.backups.clusters.incarnations import SAVE_INTERVAL_S, detect_duplicate_running_cluster
 from runtime.backups.clusters.saved_states import ClusterLineage, Incarnation, SavedState
-from runtime.backups.registry_images import prune_image_blobs, upload_image_blobs
-from runtime.backups.repository.image_blobs import ImageBlobReader
 from runtime.backups.repository.repository import Repository
+from runtime.preloading import preloaded
 from runtime.registry.cluster_store import Content
 from runtime.registry.maintenance_plan import is_orphaned
 from runtime.stores.store import StoreError
 from runtime.supervision.restarts import run_with_restarts
+lazy from hivemind.backups.inventory_recording import record_inventory
+lazy from runtime.backups.registry_images import prune_image_blobs, upload_image_blobs
+lazy from runtime.backups.repository.image_blobs import ImageBlobReader
 
 log = structlog.get_logger()
 
@@ -141,6 +142,7 @@ class StateBackupUploader:
         if (policy := self._fsm.state.backup_policy) is not None and (request or policy.uploads.error != reason):
             await retry_until_committed(self._proposer, RecordStateUpload(request, reason))
 
+    @preloaded
     async def _save_state(self) -> None:
         if exposure := explain_exposed_repository(self._fsm.state):
             raise StoreError(exposure)

@@ -10,7 +10,6 @@ from msgspec.structs import replace
 from api.dispatch.call import SharedApiServices
 from api.http.errors import Conflict, Timeout, Unavailable, to_api_error, translate_refusal
 from api.restores.request_identity import make_author_call
-from api.restores.stack_replacement import commit_swap, dry_run_swap
 from consensus import clock
 from consensus.commands import AdvanceRestore, AnyCommand, PlaceRestore, PushImage, ReleaseRestore
 from consensus.model.cluster_image import ImageVersion
@@ -38,13 +37,15 @@ from hivemind.orchestrator.stacks.restores import (
 )
 from hivemind.orchestrator.stacks.stack_deploys import Wait
 from hivemind.stack_drivers.deploys import RETRY_S, run_decision_loop
-from runtime.backups.registry_images import restore_lost_images
 from runtime.container_access import GatewayError
 from runtime.images.image_pulls import ImageRequest
 from runtime.images.rpc_services import ENSURE
+from runtime.preloading import preloaded
 from runtime.registry.maintenance_plan import COPIES
 from runtime.stores.store import StoreError
 from runtime.supervision.workers import KeyedTaskSet
+lazy from api.restores.stack_replacement import commit_swap, dry_run_swap
+lazy from runtime.backups.registry_images import restore_lost_images
 
 log = structlog.get_logger()
 
@@ -111,6 +112,7 @@ class RestoreDriver:
                 )
                 await self._fsm.wait_for_change(restores=self._fsm.state.restores)
 
+    @preloaded
     async def _advance_restore(self, key: str) -> Wait | None:
         """Try the restore's next step. Return a Wait if no step is due."""
         if (row := self._fsm.state.restores.get(key)) is None:

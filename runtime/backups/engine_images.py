@@ -22,14 +22,6 @@ from consensus.queries.backups.backup_images import advise_on_missing_restore_im
 from consensus.queries.backups.restores import find_newest_restore, find_restore_in_progress
 from consensus.queries.namespace_ownership import belongs_to_current_owner
 from consensus.store.state import State
-from runtime.backups.image_archives import (
-    LayersMissing,
-    build_docker_load_archive,
-    list_layer_digests,
-    store_image_archive_as_blobs,
-    store_layer,
-)
-from runtime.backups.repository.image_blobs import BlobFolder, ImageBlobReader
 from runtime.backups.repository.repository import Repository
 from runtime.backups.repository_opener import RepositoryOpener
 from runtime.container_access import EngineTrouble
@@ -45,6 +37,14 @@ from runtime.peers.rpc import NodeRpc, Service
 from runtime.stores.retries import limit_retries_to_seconds
 from runtime.stores.store import StoreError
 from runtime.volumes.archives.archive import ArchiveError
+lazy from runtime.backups.image_archives import (
+    LayersMissing,
+    build_docker_load_archive,
+    list_layer_digests,
+    store_image_archive_as_blobs,
+    store_layer,
+)
+lazy from runtime.backups.repository.image_blobs import BlobFolder, ImageBlobReader
 
 _STALL_S = 900.0
 """The maximum pause while reading an image archive. An engine packs a large image before it sends the first byte."""

@@ -13,10 +13,10 @@ from consensus.model.recovery_point import POINT_ID
 from consensus.queries.backups.backup_checks import format_truncated_list
 from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.integrity_findings import IntegrityFindings
-from runtime.backups.repository.manifests import Manifests
 from runtime.backups.repository.object_names import POINTS
 from runtime.backups.repository.repository import Repository
 from runtime.peers.rpc import Service
+lazy from runtime.backups.repository.manifests import Manifests
 
 REQUEST_WAIT_S = 5.0
 _MAX_EXPLAINED, _MAX_ORPHANS, _MAX_REASON_CHARACTERS = 50, 1000, 2000

@@ -9,8 +9,6 @@ from msgspec.structs import replace
 from consensus.model.cluster_image import CONTEXT_LABEL, tagged
 from consensus.model.image import get_digest_from_reference
 from consensus.model.node import ConditionKind
-from runtime.builds.base_image_pulls import BaseImagePuller
-from runtime.builds.buildkit_session_inputs import open_session_inputs
 from runtime.builds.context_staging import StagedContext, staged
 from runtime.builds.dockerfile_parser import (
     NO_URLS,
@@ -20,18 +18,21 @@ from runtime.builds.dockerfile_parser import (
 )
 from runtime.builds.secret_protection import BuildSecretMask, add_cache_isolation_host
 from runtime.container_access import GatewayError
-from runtime.engine.docker.build_session import SessionInputs
 from runtime.engine.docker.build_step_cgroups import StepCgroups, StepLimits
-from runtime.engine.docker.builds import BuildFailed, DockerBuilds
 from runtime.engine.errors import EngineError, ImageNotFound
 from runtime.engine.image_build import BuildEvent, BuildOptions, BuildRequest
 from runtime.engine.registry_login import RegistryLogins
 from runtime.images.garbage_collector import ImageCleaner
 from runtime.images.image_pulls import ImagePuller, ImageRequest
 from runtime.node.conditions import NodeConditions
+from runtime.preloading import preloaded
 from runtime.registry.cluster_store import Content, ImageRefused
 from runtime.registry.listener import RegistryListener
 from runtime.registry.repository_paths import parse_repository_path, to_engine_name
+lazy from runtime.builds.base_image_pulls import BaseImagePuller
+lazy from runtime.builds.buildkit_session_inputs import open_session_inputs
+lazy from runtime.engine.docker.build_session import SessionInputs
+lazy from runtime.engine.docker.builds import BuildFailed, DockerBuilds
 
 log = structlog.get_logger()
 
@@ -109,6 +110,7 @@ class NodeBuilder:
             log.info("build_failed", images=request.images, namespace=request.namespace, reason=end.error)
         await emit(end)
 
+    @preloaded
     async def _build_with_limits(
         self, engine: DockerBuilds, request: BuildRequest, context: AsyncIterator[bytes], emit: Emit
     ) -> BuildEvent:

@@ -9,12 +9,14 @@ from pathlib import Path
 import anyio
 import anyio.to_thread
 import httpx2
+lazy import httpcore2
 
 from runtime.engine.base import Engine, EngineInfo
 from runtime.engine.errors import EngineError
 from runtime.engine.registry_client import RegistryClient, RegistryError
 from runtime.engine.registry_login import RegistryLogin
 from runtime.outgoing_tls import make_client_context
+from runtime.preloading import load
 from runtime.request_errors import REQUEST_ERRORS
 
 CERTIFICATE_FOLDERS = (Path("/etc/docker/certs.d"), Path("/etc/containers/certs.d"))
@@ -30,6 +32,7 @@ async def open_registry(
 
     If `engine` lists the registry as insecure, any certificate is accepted, and plain HTTP is the fallback.
     """
+    await load(lambda: httpcore2)  # httpx2 imports it on first use
     is_insecure = engine is not None and await _is_insecure_registry(host, engine)
     context = await anyio.to_thread.run_sync(_make_ssl_context, host, is_insecure)
     username, password = (None, None) if login is None else (login.username, login.password)

@@ -7,6 +7,7 @@ from functools import cached_property
 import httpx2
 import trio
 from msgspec import Struct
+lazy import httpcore2
 
 from consensus.encoding.expansion_limits import TooLarge, limit_document_expansion
 from consensus.model.secret_references import EXPANSION_LIMIT_NAME, expand_references
@@ -15,6 +16,7 @@ from runtime.engine.env_file import read_env_file
 from runtime.engine.errors import ContainerNotFound, ContainerNotRunning, EngineError, EngineUnavailable
 from runtime.health import grpc_health
 from runtime.health.probe_plan import CommandTarget, GrpcTarget, HttpTarget, ResolvedLifecycleAction, Target, TcpTarget
+from runtime.preloading import load
 from runtime.request_errors import REQUEST_ERRORS
 
 _MESSAGE_BYTES = 512
@@ -44,7 +46,10 @@ class ProbeRunner:
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
-        self._client = _make_http_client()
+
+    @cached_property
+    def _client(self) -> httpx2.AsyncClient:
+        return _make_http_client()
 
     @cached_property
     def _http2_client(self) -> httpx2.AsyncClient:
@@ -60,6 +65,9 @@ class ProbeRunner:
             ):
                 return ProbeResult(f"the container has no {'address' if address is None else 'port to probe'}")
             case _:
+                if not isinstance(target, TcpTarget):
+                    # httpx2 imports it on first use, which must not count against the timeout.
+                    await load(lambda: httpcore2)
                 with trio.move_on_after(timeout_s):
                     match target:
                         case HttpTarget():

@@ -18,11 +18,11 @@ from runtime.engine.docker.pipeline_workspaces import DockerWorkspaces
 from runtime.engine.image_build import BuildEvent, BuildRequest
 from runtime.images.image_pulls import ImagePuller
 from runtime.node.conditions import NodeConditions
-from runtime.pipelines.checkout import Repository
 from runtime.pipelines.deploy_keys import DeployKey, is_private_key
 from runtime.pipelines.git_urls import CheckoutFailed
 from runtime.pipelines.logs import RunLogs
 from runtime.ssrf_protection import UserUrlGuard
+lazy from runtime.pipelines.checkout import Repository
 
 
 class StepFailed(Exception):

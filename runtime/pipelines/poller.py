@@ -29,11 +29,11 @@ from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from runtime.peers.rpc import NOTHING, Service
-from runtime.pipelines.checkout import Repository
 from runtime.pipelines.deps import PipelineDeps, open_pipeline_repository
 from runtime.pipelines.git_urls import CheckoutFailed
 from runtime.supervision.error_boundary import catch_and_report, report_error
 from runtime.supervision.problems import end_problem, record_problem
+lazy from runtime.pipelines.checkout import Repository
 
 log = structlog.get_logger()
 

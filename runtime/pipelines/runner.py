@@ -25,10 +25,11 @@ from runtime.pipelines import workspace_archives
 from runtime.pipelines.caches import CacheCleaner
 from runtime.pipelines.deploy_step import StackDeployer
 from runtime.pipelines.deps import PipelineDeps, StepFailed
-from runtime.pipelines.execution import PipelineAttempt
 from runtime.pipelines.notifier import Notifier
+from runtime.preloading import preloaded
 from runtime.supervision.error_boundary import report_error
 from runtime.supervision.workers import KeyedTaskSet, Work
+lazy from runtime.pipelines.execution import PipelineAttempt
 
 log = structlog.get_logger()
 
@@ -143,6 +144,7 @@ class PipelineRunner:
             # Use a separate task, because this task is cancelled when the run ends.
             nursery.start_soon(self._clean_up_workspaces)
 
+    @preloaded
     async def _execute_and_report(self, run: PipelineRun, folder: Path) -> None:
         pipeline = self._fsm.state.pipelines.get(run.pipeline)
         if pipeline is None:

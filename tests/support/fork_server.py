@@ -127,7 +127,12 @@ _IMPORTED = (
     "hivemind.cli.commands.admin.daemon",
     # Daemons import these while they run.
     "anyio._backends._trio",
+    "api.serve",
     "api.socket_app",
+    "api.stacks.release_changes",
+    "hivemind.node.components.stack_drivers",
+    "httpcore2",
+    "runtime.backups.repository.integrity_check",
     "cryptography.hazmat.backends.openssl.backend",
 )
 

@@ -7,7 +7,7 @@ import textwrap
 from collections.abc import Mapping
 from pathlib import Path
 
-from api.stacks.catalog.model import PUBLIC_SOURCES
+from api.stacks.catalog.public_sources import PUBLIC_SOURCES
 from tests.support.cluster import Cluster
 
 LOGO = """<svg xmlns="http://www.w3.org/2000/svg" width="9" height="9" onload="window.ran = true">

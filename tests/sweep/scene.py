@@ -10,7 +10,7 @@ from urllib.parse import quote
 
 import httpx2
 
-from api.stacks.catalog.model import PUBLIC_SOURCES
+from api.stacks.catalog.public_sources import PUBLIC_SOURCES
 from tests.support.openid_provider import CLIENT_ID, CLIENT_SECRET
 from tests.support.waiting import wait_until
 from tests.sweep.daemon import PATIENCE_S, Daemon

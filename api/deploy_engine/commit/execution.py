@@ -4,12 +4,12 @@ from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
 
-from api.deploy_engine.commit.generated_secrets import permit_generated_secrets
 from api.deploy_engine.plan.changes import PlannedChange
 from api.dispatch.batch import Operation, dry_run_atomically, run_atomically
 from api.dispatch.call import Call
 from api.views.differences import FieldChange
 from consensus.commands import AnyCommand
+lazy from api.deploy_engine.commit.generated_secrets import permit_generated_secrets
 
 
 class DeployedObject(Struct, frozen=True, kw_only=True):

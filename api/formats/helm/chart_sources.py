@@ -8,11 +8,11 @@ from msgspec.structs import replace
 
 from api.dispatch.call import Call, raise_for_problems
 from api.formats.helm.charts.model import ChartError, ChartRenderRequest, ChartRepository, RenderedChart
-from api.formats.helm.charts.service import HelmChartService
 from api.formats.helm.repositories import find_repository_secret, load_repositories, load_repository
 from api.http.errors import InvalidRequest
 from api.specs.stored_input_guard import limit_to_author_permissions
 from consensus.model.address_validation import url_problems, without_credentials
+lazy from api.formats.helm.charts.service import HelmChartService
 
 
 class ChartSource(Struct, frozen=True, kw_only=True):

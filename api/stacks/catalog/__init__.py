@@ -1,8 +1,9 @@
 """The app catalog: Coolify and Dokploy templates, read as compose projects and deployed as ordinary stacks.
 
-Only `model` is imported before the first catalog request.
+Only `model` and `public_sources` are imported before the first catalog request.
 
 model.py                   request and response types
+public_sources.py          the default sources
 template_files.py          finds the templates in a folder
 sources.py                 fetches the template collections, and caches their templates in memory
 logo_files.py              finds the logos of the templates in a folder

@@ -11,10 +11,6 @@ from consensus.model.backup import DirectoryTarget, Retention
 from consensus.model.namespace import Name
 from consensus.model.stack_deploy import Timeout
 
-PUBLIC_SOURCES = {
-    "coolify": "https://github.com/coollabsio/coolify",
-    "dokploy": "https://github.com/Dokploy/templates",
-}
 DEFAULT_KEEP = Retention(count=7)
 
 

@@ -13,7 +13,6 @@ from api.deploy_engine.model.desired_state import DesiredObjects
 from api.dispatch.call import Call
 from api.formats.compose.files import ComposeFiles
 from api.formats.compose.loader.built_images import GENERATED_MARKER, has_build_settings
-from api.stacks.source.rendered_specs import collect_deployed_objects, load_settings_and_rendering
 from api.stacks.source.secret_variables import parse_stored_dot_env
 from api.stacks.source.stored_files import load_files, omit_stack_variables
 from api.stacks.source.stored_variables import list_secret_variables
@@ -30,6 +29,7 @@ from consensus.model.stack_settings import Amount, Engine, OverriddenFileValues,
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.deploys.stack_deploys import find_row_by_name
 lazy from api.formats.compose.loader.source_files import find_variable_names
+lazy from api.stacks.source.rendered_specs import collect_deployed_objects, load_settings_and_rendering
 
 Source = Literal["setting", "files", "template", "secret", "manual", "database", "extends"]
 

@@ -7,7 +7,7 @@ certificates.py   obtains, renews and serves TLS certificates for domains
 cloud.py          creates machines and moves floating IP addresses at cloud providers
 cluster.py        cluster membership: the cluster view, state consistency checks, join and leave
 containers.py     runs this node's containers, and keeps their logs and usage metrics
-controllers.py    the leader's controllers: the orchestrator, stack deploys, restores, backups and reboots
+controllers.py    the leader's controllers: the orchestrator, volume groups, image updates and reboots
 exports.py        exports metrics, traces, logs and alerts to external systems
 fences.py         fences containers whose volumes fail over automatically
 host.py           monitors this machine, and reports its capacity, host paths and conditions
@@ -20,6 +20,7 @@ network.py        container networking: published ports, firewall rules, DNS and
 pipelines.py      runs build-and-deploy pipelines
 proxy.py          the reverse proxy, which serves the domains of apps and of the API
 recovery.py       disaster recovery: backs up the cluster state, and finishes a cluster restore
+stack_drivers.py  the leader's drivers of stack deploys, backups and restores
 storage.py        moves and replicates the data in volumes, and supervises managed databases
 wiring.py         the composition root: builds all of a node's component groups and connects them
 """

@@ -5,7 +5,7 @@ from functools import partial
 import trio
 
 from api import deps as api_deps
-from api.stacks.catalog.model import PUBLIC_SOURCES
+from api.stacks.catalog.public_sources import PUBLIC_SOURCES
 from hivemind.api_server.image_comparer import ImageComparer
 from hivemind.api_server.image_inspector import ImageInspector
 from hivemind.api_server.image_resolver import ImageResolver, image_volumes

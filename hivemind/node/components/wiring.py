@@ -42,8 +42,10 @@ from membership import Membership
 from runtime.agent_config import AgentConfig, choose_container_start_concurrency
 from runtime.network.floating_listeners import FloatingAddressWatcher
 from runtime.outgoing_tls import PRIVATE_CAS, PrivateCas
+from runtime.preloading import load
 from runtime.ssrf_protection import UserUrlGuard
 from runtime.supervision.supervisor import Component
+lazy from hivemind.node.components.stack_drivers import make_stack_drivers
 
 
 class NodeComponents:
@@ -57,6 +59,7 @@ class NodeComponents:
                 config.data_dir / "trusted",
             )
         )
+        self._core = core
         self.membership = membership
         self.cluster = cluster = ClusterComponents(
             core,
@@ -136,9 +139,8 @@ class NodeComponents:
             core,
             cluster,
             self.containers.gateway,
-            self.storage.backups.repositories,
             self.images,
-            self.api.services,
+            self.api.deps,
             keys.secret_values.open,
         )
         self.upgrader = Upgrader(
@@ -218,6 +220,13 @@ class NodeComponents:
             *self.keys.list_components(),
             Component("upgrade", self.upgrader.run, optional=False),
         ]
+
+    async def load_api_components(self) -> list[Component]:
+        """Load the API, and return the components that need its services, in start order."""
+        services = await self.api.load_app()
+        await load(lambda: make_stack_drivers)
+        repositories, open_secret = self.storage.backups.repositories, self.keys.secret_values.open
+        return make_stack_drivers(self._core, self.containers.gateway, repositories, self.images, services, open_secret)
 
     def _is_port_open_for_apps(self, port: int, ipv6: bool) -> bool:
         """Return whether this node has opened the TCP port for apps, on IPv6 if `ipv6` is set and otherwise on IPv4."""

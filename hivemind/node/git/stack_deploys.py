@@ -13,13 +13,7 @@ import structlog
 import trio
 from msgspec.structs import replace
 
-from api.auth import pipeline_run_tokens
-from api.auth.pipeline_run_identity import build_run_identity, format_take_ownership_hint
-from api.deploy_engine.settings.store import read_settings_with_secret_values
-from api.formats.helm.releases import find_release_secret
 from api.http.errors import AuthenticationFailed, Conflict, PermissionDenied
-from api.resources.name_resolution import get_read_permission
-from api.stacks.source.deploy_method_history import DeployMethodHistory
 from consensus import clock
 from consensus.apply.pipeline_run import runs_of
 from consensus.apply.rollout import is_in_monitoring_phase
@@ -52,6 +46,13 @@ from runtime.pipelines.deploy_process_protocol import FAILURES, RETRY_EXIT_CODE,
 from runtime.pipelines.deps import StepFailed
 from runtime.pipelines.progress import AttemptProgress
 from runtime.pipelines.stack_deploy_process import run_deploy_process
+from runtime.preloading import preloaded
+lazy from api.auth import pipeline_run_tokens
+lazy from api.auth.pipeline_run_identity import build_run_identity, format_take_ownership_hint
+lazy from api.deploy_engine.settings.store import read_settings_with_secret_values
+lazy from api.formats.helm.releases import find_release_secret
+lazy from api.resources.name_resolution import get_read_permission
+lazy from api.stacks.source.deploy_method_history import DeployMethodHistory
 lazy from api.stacks.source.method_choice import MethodChanged, choose_deploy_method
 
 log = structlog.get_logger()
@@ -88,6 +89,7 @@ class GitStackDeployer:
             advice = format_take_ownership_hint(self._fsm.state, pipeline)
             raise StepFailed(f"the stack's owner may not deploy it: {error.message}; {advice}") from error
 
+    @preloaded
     async def deploy(
         self,
         pipeline: Pipeline,

@@ -24,7 +24,6 @@ from consensus.model.recovery_point import BackupDataReference, Consistency, Vol
 from runtime.backups.capture.directory_scan import DirectoryScan, scan_directory
 from runtime.backups.capture.rpcs import Dumping, Finishing, Freezing, Opening, Progress, Step, VolumeFacts
 from runtime.backups.capture.writer_freeze import WriterFreeze, list_containers_writing_volumes
-from runtime.backups.repository.encrypted_store import MAX_OBJECT_BYTES
 from runtime.backups.repository.legacy_file_backups import IncrementalDirectoryBackup
 from runtime.backups.repository.restic.backup import ResticVolumeBackup
 from runtime.backups.repository_opener import RepositoryOpener
@@ -41,6 +40,7 @@ from runtime.volumes.mirrors.consistent_snapshots import SnapshotSource, try_con
 from runtime.volumes.pool import btrfs
 from runtime.volumes.pool.pool import remove_tree
 from runtime.volumes.results import DumpFailed, VolumeBusy
+lazy from runtime.backups.repository.encrypted_store import MAX_OBJECT_BYTES
 
 log = structlog.get_logger()
 

@@ -33,8 +33,6 @@ from consensus.model.recovery_point import (
     VolumeEntry,
     sort_points_newest_first,
 )
-from runtime.backups.repository import key_file, key_markers
-from runtime.backups.repository.encrypted_store import MAX_OBJECT_BYTES, EncryptedStore
 from runtime.backups.repository.errors import (
     KeyFileMissing,
     NoRepository,
@@ -45,11 +43,7 @@ from runtime.backups.repository.errors import (
     RepositoryExists,
     suggest_point_removal_commands,
 )
-from runtime.backups.repository.image_blobs import ImageBlobReader
-from runtime.backups.repository.integrity_check import StackIntegrityCheck
-from runtime.backups.repository.integrity_check_cache import LastCheck, is_due, is_small
 from runtime.backups.repository.integrity_findings import IntegrityFindings
-from runtime.backups.repository.inventories import INVENTORIES, InventoryStore, ListedPoint
 from runtime.backups.repository.legacy_file_backups import (
     IncrementalDirectoryBackup,
     Progress,
@@ -57,27 +51,10 @@ from runtime.backups.repository.legacy_file_backups import (
     read_backup_as_tar,
     require_objects_present,
 )
-from runtime.backups.repository.manifests import Manifests, PointListing, make_manifest_name
 from runtime.backups.repository.object_names import CLUSTERS
-from runtime.backups.repository.pruning import (
-    PruneResult,
-    StackBackupPruner,
-    delete_orphan_or_damaged,
-    delete_unpinned_points,
-    open_restic_pruner,
-    require_intact_manifests,
-)
-from runtime.backups.repository.restic import snapshot_reader
 from runtime.backups.repository.restic.backup import ResticVolumeBackup
-from runtime.backups.repository.restic.blobs import BlobStore, open_blobs
-from runtime.backups.repository.restic.index import run_index_call_in_thread
-from runtime.backups.repository.restic.restoring import restore_snapshot
 from runtime.backups.repository.restic.snapshot_metadata import PROJECT_TAG
-from runtime.backups.repository.restic.store import DATA, INDEX, MARKS, SNAPSHOTS
-from runtime.backups.repository.restic_stores import ResticStores, hash_passphrase
-from runtime.backups.repository.reuse_check import ReuseCheck
-from runtime.backups.repository.stack_objects import DAMAGED, EXPECTED, FAILED, StackFolders
-from runtime.stores.location import Location, open_location
+from runtime.preloading import preloaded
 from runtime.stores.retries import ignore_rejected_write, limit_retries_to_seconds
 from runtime.stores.s3_address_pinning import Resolve
 from runtime.stores.store import DeletionRefused, ObjectUnreadable, StoreError, read_first_bytes, write_bytes
@@ -85,6 +62,30 @@ from runtime.volumes.archives.archive import CHUNK_BYTES, ArchiveError, compress
 from runtime.volumes.backups.dump_format import DumpPacker, unpack_dump
 from runtime.volumes.thread_streams import iterate_in_thread, open_chunks_as_file, rechunk
 from runtime.waiting import open_first_error_nursery
+lazy from runtime.backups.repository import key_file, key_markers
+lazy from runtime.backups.repository.encrypted_store import MAX_OBJECT_BYTES, EncryptedStore
+lazy from runtime.backups.repository.image_blobs import ImageBlobReader
+lazy from runtime.backups.repository.integrity_check import StackIntegrityCheck
+lazy from runtime.backups.repository.integrity_check_cache import LastCheck, is_due, is_small
+lazy from runtime.backups.repository.inventories import INVENTORIES, InventoryStore, ListedPoint
+lazy from runtime.backups.repository.manifests import Manifests, PointListing, make_manifest_name
+lazy from runtime.backups.repository.pruning import (
+    PruneResult,
+    StackBackupPruner,
+    delete_orphan_or_damaged,
+    delete_unpinned_points,
+    open_restic_pruner,
+    require_intact_manifests,
+)
+lazy from runtime.backups.repository.restic import snapshot_reader
+lazy from runtime.backups.repository.restic.blobs import BlobStore, open_blobs
+lazy from runtime.backups.repository.restic.index import run_index_call_in_thread
+lazy from runtime.backups.repository.restic.restoring import restore_snapshot
+lazy from runtime.backups.repository.restic.store import DATA, INDEX, MARKS, SNAPSHOTS
+lazy from runtime.backups.repository.restic_stores import ResticStores, hash_passphrase
+lazy from runtime.backups.repository.reuse_check import ReuseCheck
+lazy from runtime.backups.repository.stack_objects import DAMAGED, EXPECTED, FAILED, StackFolders
+lazy from runtime.stores.location import Location, open_location
 
 _POINTS, _DATA = "points", "data"
 CONTENTS_FILE = "stack.json"
@@ -126,6 +127,7 @@ class Repository:
         self._scratch = None if cache is None else cache.parent
 
     @classmethod
+    @preloaded
     async def create(cls, location: Location, passphrase: str, incarnation: str) -> Self:
         """Test the location, and create a repository in it. Raises RepositoryExists."""
         repository = cls(location, secrets.token_bytes(key_file.KEY_BYTES), incarnation)
@@ -401,6 +403,7 @@ class Repository:
         stored_bytes = await self.open_folder(_DATA, name).put(record, packed)
         return BackupDataReference(name=record, stored_bytes=stored_bytes, size_bytes=len(data))
 
+    @preloaded
     async def write_point(self, point: RecoveryPoint, contents: bytes) -> RecoveryPoint:
         """Complete a recovery point whose volumes are stored, by writing its specs and manifest.
 
@@ -567,6 +570,7 @@ class Repository:
         store = self._restic.open(point.incarnation, point.name, is_writable=is_own, is_cached=is_own and is_cached)
         return open_blobs(store, self._scratch)
 
+    @preloaded
     async def restore_files(
         self,
         point: RecoveryPoint,
@@ -728,6 +732,7 @@ class Repository:
             with ignore_rejected_write(folders.data.describe(marker := point_id + EXPECTED)):
                 await folders.data.create_empty_marker(marker)
 
+    @preloaded
     async def prune(
         self,
         name: str,
@@ -757,6 +762,7 @@ class Repository:
         async with open_restic_pruner(self._open_stack_folders(name, self._require_incarnation()), at_s) as pruner:
             await pruner.repair_index()
 
+    @preloaded
     async def survey(self, name: str, *, before_s: float, is_doubtful: bool = False) -> IntegrityFindings:
         """Find a stack's damaged points and orphans in this incarnation. Nothing is deleted.
 

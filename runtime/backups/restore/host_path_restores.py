@@ -17,12 +17,12 @@ from runtime.backups.repository.errors import (
     format_truncated_paths,
     warn_of_lost_excluded_files,
 )
-from runtime.backups.repository.restic.restoring import holds_interrupted_restore
 from runtime.backups.repository_opener import RepositoryOpener
 from runtime.volumes.host_paths.content_swap import BEFORE, NEW, WorkDirectory, open_work_directory, require_disk_space
 from runtime.volumes.host_paths.safe_access import HostPathAccess, translate_path_errors
 from runtime.volumes.pool import btrfs
 from runtime.volumes.results import VolumeError
+lazy from runtime.backups.repository.restic.restoring import holds_interrupted_restore
 
 
 class HostPathRestorer:

@@ -35,12 +35,12 @@ from runtime.backups.repository.errors import (
     warn_of_lost_excluded_files,
 )
 from runtime.backups.repository.repository import Repository
-from runtime.backups.repository.restic.restoring import holds_interrupted_restore
 from runtime.backups.repository_opener import RepositoryOpener
 from runtime.backups.restore.schedule_sources import ScheduleSources
 from runtime.databases.workbench import Workbench
 from runtime.engine.base import VolumeState
 from runtime.node import disks
+from runtime.preloading import preloaded
 from runtime.stores.store import StoreError
 from runtime.volumes.archives.archive import contents
 from runtime.volumes.backups.dump_execution import DumpCommandRunner, StderrTail
@@ -54,6 +54,7 @@ from runtime.volumes.pool import btrfs
 from runtime.volumes.results import DumpFailed, VolumeNotHere, VolumeStorageFull
 from runtime.volumes.sync.last_sync_record import write_sync_record
 from runtime.volumes.thread_streams import BlockingChunkReader, iterate_in_thread
+lazy from runtime.backups.repository.restic.restoring import holds_interrupted_restore
 lazy from runtime.backups.restore.recovery_point_replay import plan_replay, run_replay
 
 
@@ -101,6 +102,7 @@ class VolumeFetcher:
             return volume.engine_name
         return self._provider.new_name(self._find_volume_key(row, volume), pooled=volume.pooled)
 
+    @preloaded
     async def fetch(self, row: Restore, volume: VolumeRestore, engine_name: str, tally: FetchProgress) -> None:
         """Create and fill the copy `engine_name`. For a dump, the copy stays empty and the dump is only checked."""
         origin = volume.origin if volume.source == "snapshot" else ""

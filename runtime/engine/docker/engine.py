@@ -35,7 +35,6 @@ from runtime.engine.base import (
     VolumeState,
 )
 from runtime.engine.cgroups import Cgroups
-from runtime.engine.docker.builds import DockerBuilds
 from runtime.engine.docker.cgroup_placement import ParentCgroupPlacer
 from runtime.engine.docker.changed_files import read_all_changed_files, read_changed_files
 from runtime.engine.docker.errors import (
@@ -98,6 +97,7 @@ from runtime.engine.errors import (
 from runtime.engine.registry_login import RegistryLogin
 from runtime.engine.system_reserve import NodeReserveLimiter
 from runtime.engine.volume_permissions import DirectoryPermissions
+lazy from runtime.engine.docker.builds import DockerBuilds
 
 _PARALLEL_INSPECTS = 8
 _RATE_S = 1.0

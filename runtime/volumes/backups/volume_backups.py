@@ -21,7 +21,6 @@ from consensus.store.state import State
 from runtime.ssrf_protection import UserUrlGuard
 from runtime.stores.directory_store import DirectoryStore
 from runtime.stores.retries import limit_retries_to_seconds
-from runtime.stores.s3_store import S3Store
 from runtime.stores.store import BackupStore, StoredBackup, StoreError
 from runtime.volumes.archives.archive import ArchiveError, verify_archive_checksum
 from runtime.volumes.backups import dump_migration_records
@@ -49,6 +48,7 @@ from runtime.volumes.results import (
     VolumeError,
 )
 from runtime.volumes.thread_streams import BlockingChunkReader
+lazy from runtime.stores.s3_store import S3Store
 
 log = structlog.get_logger()
 

@@ -104,7 +104,7 @@ class FenceController(Fences):
         self._replicas: NodeAgentInterface | None = None
         self._containers: Sequence[ContainerState] = ()
         self._surveying, self._changing = trio.Lock(), trio.Lock()
-        self._found = trio.Event()
+        self._found, self._renewed = trio.Event(), trio.Event()
         self._is_current = self._is_stopping = False
         self._length_s = LEASE_S
         self._closed: set[str] = set()
@@ -143,6 +143,11 @@ class FenceController(Fences):
 
     # -- leases
 
+    async def wait_for_first_renewal(self) -> None:
+        """Wait until a lease request has had a response. Return at once if this node has no fenced volumes."""
+        if not self._obstacle and FencePlan(self._fsm.state, self._node_id, is_current=False).fenced:
+            await self._renewed.wait()
+
     async def _lease_renewal_loop(self) -> None:
         while True:
             while not (self._networks.by_number or self._closed):
@@ -163,6 +168,8 @@ class FenceController(Fences):
             armed = self._make_plan().armed
             await trio.to_thread.run_sync(self._networks.finish, renewal, grants or {}, armed, trio.current_time())
         self._notify_fence_changes()
+        if grants is not None:
+            self._renewed.set()
         return grants is not None
 
     def _notify_fence_changes(self) -> None:

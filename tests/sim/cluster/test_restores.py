@@ -41,7 +41,7 @@ class Shop(Owner):
 
         def note_deps(parts, core, membership):
             make_parts(parts, core, membership)
-            self._deps[core.node_id] = parts.api.services.deps
+            self._deps[core.node_id] = parts.api.deps
 
         patch.setattr(NodeComponents, "__init__", note_deps)
         super().__init__(simulate(nodes=nodes, programs={"serve": self._serve}), home)

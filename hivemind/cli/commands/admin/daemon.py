@@ -13,7 +13,7 @@ from hivemind.settings import SETTINGS
 from hivemind.terminal.notes_and_exit_codes import ExitCode
 lazy from hivemind.config import ConfigError, load
 lazy from hivemind.lifecycle.errors import StartupError
-lazy from hivemind.node.process import run_daemon
+lazy from hivemind.node import import_tuning, process
 
 
 def _add_setting_options(command: Any) -> Any:
@@ -36,7 +36,13 @@ def _add_setting_options(command: Any) -> Any:
 def daemon(config: Path | None, **flags: Any) -> None:
     """Run a node. Without --join or existing state, it creates a new cluster."""
     require_linux()
-    read = partial(load, flags, os.environ, config)
+    with import_tuning.tune_imports():
+        _run(flags, config)
+
+
+def _run(flags: dict[str, Any], config: Path | None) -> None:
+    with import_tuning.pause_garbage_collector():
+        read, run_daemon = partial(load, flags, os.environ, config), process.run_daemon
     try:
         run_daemon(read(), read)
     except ConfigError as error:

@@ -12,13 +12,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus.model.recovery_point import SNAPSHOT_PREFIX, BackupDataReference, parse_time_from_point_id
-from runtime.backups.repository.restic.blobs import BlobStore
-from runtime.backups.repository.restic.compose_project import write_project_as_blobs
 from runtime.backups.repository.restic.crypto import compute_content_id
-from runtime.backups.repository.restic.directory_writer import BLOCK_BYTES, BlobWriter, DirectoryWriter, PassResult
-from runtime.backups.repository.restic.index import run_index_call_in_thread
 from runtime.backups.repository.restic.packs import NewPack, PackBlobEntry, make_blob_key
-from runtime.backups.repository.restic.store import SNAPSHOTS
 from runtime.backups.repository.restic.trees import DUMP, TreeBuilder, TreeEntry, format_time
 from runtime.stores.retries import Backoff, StoreUnavailable
 from runtime.stores.store import StoreError
@@ -27,6 +22,11 @@ from runtime.volumes.backups import increment_format
 from runtime.volumes.backups.dump_format import unpack_dump
 from runtime.volumes.thread_streams import BlockingChunkReader, rechunk
 from runtime.waiting import open_first_error_nursery, wait_all
+lazy from runtime.backups.repository.restic.blobs import BlobStore
+lazy from runtime.backups.repository.restic.compose_project import write_project_as_blobs
+lazy from runtime.backups.repository.restic.directory_writer import BLOCK_BYTES, BlobWriter, DirectoryWriter, PassResult
+lazy from runtime.backups.repository.restic.index import run_index_call_in_thread
+lazy from runtime.backups.repository.restic.store import SNAPSHOTS
 
 _PARALLEL_UPLOADS = 3
 _REPAIRED = "data that the repository has lost, or that is damaged there, was uploaded again"

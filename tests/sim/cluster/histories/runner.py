@@ -376,7 +376,7 @@ class _SimulatedRun(Run):
 
         def note_replica(parts: NodeComponents, core: Any, membership: Any) -> None:
             make_parts(parts, core, membership)
-            self._replicas[core.node_id] = parts.api.services.deps.replica
+            self._replicas[core.node_id] = parts.api.deps.replica
 
         self._replicas: dict[str, Any] = {}
         make_parts = NodeComponents.__init__
