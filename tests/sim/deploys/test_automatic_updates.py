@@ -3,6 +3,7 @@
 import pytest
 import trio
 
+import api.stacks.settings_change  # noqa: F401 (a later import would keep the patched `prepare_plan`)
 from api.deploy_engine import deploying
 from hivemind.orchestrator.apps.secret_config_redeploys import SETTLE_S
 from tests.api.test_routes_helm import install_release

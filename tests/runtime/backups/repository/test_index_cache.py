@@ -8,6 +8,7 @@ from contextlib import closing
 
 import pytest
 
+import runtime.backups.repository.restic.pruning  # noqa: F401 (a later import would keep the patched PACK_BYTES)
 from consensus.model.recovery_point import make_point_id
 from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.repository import Repository

@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 import trio
 
+import runtime.backups.repository.restic.compose_project  # noqa: F401 (a later import would keep the patched name)
 from consensus.model.backup_selection import make_exclusion_filter
 from consensus.model.recovery_point import PointRetention, RecoveryPoint, VolumeEntry, make_point_id
 from runtime.backups.repository.errors import FilesDamaged, RepositoryDamaged
