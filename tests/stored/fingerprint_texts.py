@@ -8,6 +8,7 @@ counts if reachable code names its class, and uses an attribute of its name. The
 import ast
 import json
 import lzma
+import re
 import sys
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
@@ -21,6 +22,8 @@ FILE = "fingerprint-texts.json.xz"
 _ENTRY_POINTS = ("consensus.apply.", "consensus.outcomes.")
 _STATE_MACHINE = "consensus.replica.state_machine.StateMachine."
 _STATE = "consensus.store.state.State"
+_TYPE_VARIABLE = re.compile(r"\.[A-Z]$")
+"""Releases before 0.10.0 defined type variables such as `W = TypeVar("W")`, whose names reach no outcome."""
 _VALIDATION = "problems"
 """Most structs have this method, and mostly the API calls it. So it counts only for the types near a call."""
 
@@ -83,7 +86,7 @@ def _parse_module(module: str, source: str) -> dict[str, _Definition]:
                         found[label].methods.add(member.name)
                         label += f".{member.name}"
                     found[label].add(member, module, imports)
-            case ast.FunctionDef(name):
+            case ast.FunctionDef(name) | ast.TypeAlias(ast.Name(name)):
                 found[f"{module}.{name}"].add(node, module, imports)
             case ast.Assign([target, *_], value) | ast.AnnAssign(target, _, value) if value is not None:
                 for each in ast.walk(target):
@@ -145,6 +148,8 @@ def list_changes(released: Mapping[str, set[str]], current: Mapping[str, set[str
     everywhere = {text for texts in current.values() for text in texts}
     moved = {text for name, texts in current.items() for text in texts - released.get(name, set())}
     for name, texts in sorted(released.items()):
+        if _TYPE_VARIABLE.search(name):
+            continue
         for text in sorted(texts - current.get(name, everywhere) - moved):
             if " " in text.strip() or text not in everywhere:
                 yield name, text

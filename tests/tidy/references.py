@@ -84,7 +84,7 @@ class Repository:
                     self.bases[name].update(ast.unparse(each).partition("[")[0] for each in node.bases)
                 case ast.FunctionDef(name=name) | ast.AsyncFunctionDef(name=name):
                     names = [name]
-                case ast.AnnAssign(target=target) | ast.Assign(targets=[target, *_]):
+                case ast.AnnAssign(target=target) | ast.Assign(targets=[target, *_]) | ast.TypeAlias(name=target):
                     targets = target.elts if isinstance(target, ast.Tuple) else [target]
                     names = [getattr(each, "id", "") or getattr(each, "attr", "") for each in targets]
             self.definitions[file].update(names)

@@ -15,7 +15,8 @@ SAMPLE_PAGES = frozenset({"a.md", "cache.md", "day1.md", "home.md", "keynote.md"
 """Files of the sample sites in tests."""
 NOT_OURS = {
     "files and images": """
-        api/services/control/control.proto apps/api/main.js consensus.py hivemind/whoami manage.py Next.js x.js
+        api/services/control/control.proto apps/api/main.js consensus.py hivemind/whoami manage.py Next.js
+        Node.js x.js
     """,
     "names in other software": """
         bootstrap_expect close_notify Config.Env DefaultLANConfig DefaultMilliCPURequest DefaultWANConfig exec_start
