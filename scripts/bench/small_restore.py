@@ -52,7 +52,7 @@ async def compare(work: Path, rounds: int) -> None:
         target = Path(tempfile.mkdtemp(dir=work))
         with patch.object(blobs, "decompress_blob", decompress_blob):
             started_s = time.process_time()
-            await repository.restore_files(point, point.volumes[0], target, reserve=lambda size: trio.sleep(0))
+            await repository.restore_files(point, point.volumes[0], target)
             cpu_s = time.process_time() - started_s
         shutil.rmtree(target)
         return cpu_s
