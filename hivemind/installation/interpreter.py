@@ -81,7 +81,7 @@ def _set_default_verify_paths(self):
 
 SSLContext.set_default_verify_paths = _set_default_verify_paths
 """
-"""The text that is appended to the interpreter's `ssl.py`.
+"""The text that is appended to the interpreter's module ssl.
 
 There it also reaches the contexts that libraries create. SSL_CERT_FILE would override a user's SSL_CERT_DIR, and child
 processes would inherit it.

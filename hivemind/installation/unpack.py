@@ -371,8 +371,8 @@ def main() -> None:
     token = os.environ.get("HIVEMIND_JOIN_TOKEN", "")
     ca = os.environ.get("HIVEMIND_CA", "")
     try:
-        is_url = source.startswith(("http://", "https://"))
-        data = download(source, token, ca) if is_url else Path(source).read_bytes()
+        is_file = not source.startswith(("http://", "https://"))
+        data = Path(source).read_bytes() if is_file else download(source, token, ca)
         print(unpack(data, Path(folder)))
     except PipMissing as error:
         print(error, file=sys.stderr)

@@ -10,6 +10,7 @@ from tests.tidy.sources import PACKAGES, lines, sources, swallows_everything
 MAY_PRINT = (
     "hivemind/cli/",
     "hivemind/cloud/progress.py",
+    "hivemind/installation/interpreter.py",
     "hivemind/installation/unpack.py",
     "runtime/engine/process/whoami.py",
 )

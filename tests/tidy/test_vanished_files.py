@@ -55,6 +55,10 @@ EXCEPTIONS = {
     "hivemind/dashboard/__init__.py:_read": "files of the program",
     "hivemind/installation/program.py:_package_files": "files of the program",
     "hivemind/installation/program.py:_list_interpreter_files": "files of the program",
+    "hivemind/installation/unpack.py:_write": "files of the program",
+    "hivemind/installation/interpreter.py:download": "it lists a private folder, which nothing else changes",
+    "hivemind/installation/interpreter.py:_collect_licences": "it lists a private folder, which nothing else changes",
+    "hivemind/installation/interpreter.py:_keep_used_files": "it lists a private folder, which nothing else changes",
     "hivemind/manual/site.py:site": "files of the program",
     "hivemind/system/advertise_address.py:_is_physical_interface": (
         "it hands links to itself, and only asks whether they exist"

@@ -113,7 +113,7 @@ if (root / "broken/download").exists():
 Path(sys.argv[2], "bin").mkdir(parents=True)
 Path(sys.argv[2], "bin/python3").symlink_to({str(_PYTHON)!r})
 """
-"""Stands in for `interpreter.py`. Its private interpreter is a link to the one that runs the tests."""
+"""Stands in for `hivemind/installation/interpreter.py`. Its interpreter is a link to the one that runs the tests."""
 
 
 def pack_program(abi: str = "", more_files: Mapping[str, str] | None = None) -> bytes:
