@@ -37,7 +37,7 @@ log = structlog.get_logger()
 
 CLEAN_UP_TIMEOUT_S = 30.0
 _FIRST_LEASE_WAIT_S = 1.0
-"""How long the API's import waits for the first renewal of this node's volume leases."""
+"""How long the other components and the API wait for the first renewal of this node's volume leases."""
 
 
 class Daemon:
@@ -90,17 +90,13 @@ class Daemon:
         supervisor = Supervisor(nursery, parts.cluster.failures, safe_mode=config.safe_mode)
         await supervisor.start([Component("known-peers", parts.cluster.known_peers.run, optional=False)])
         await self._start_raft_and_gossip(parts, nursery)
-        await supervisor.start(
-            [
-                *self._list_lifecycle_components(parts),
-                *map(self._skip_outbound_in_restore_dry_run, parts.list_components()),
-            ]
-        )
-        await supervisor.start(await parts.api.prepare_tls())
+        await supervisor.start([*self._list_lifecycle_components(parts), *parts.list_first_components()])
         caught_up_by_s = trio.current_time() + config.leader_wait_s
-        # Importing the API slows the event loop down, and after a crash the leases are about to expire.
+        # After a crash, the leases are about to expire, and the rest of the start would compete for the CPU.
         with trio.move_on_after(min(_FIRST_LEASE_WAIT_S, config.leader_wait_s)):
             await parts.containers.fences.wait_for_first_renewal()
+        await supervisor.start(map(self._skip_outbound_in_restore_dry_run, parts.list_components()))
+        await supervisor.start(await parts.api.prepare_tls())
         await supervisor.start(map(self._skip_outbound_in_restore_dry_run, await parts.load_api_components()))
         # After a restart, the local state is stale. Wait for it to catch up, but continue with it if there is no
         # leader.

@@ -16,6 +16,7 @@ _LIBRARIES = (
 )
 """The larger libraries of every daemon. None of them reads the annotations of its functions."""
 _PACKAGES = tuple(f"{name}." for name in ("hivemind", *NAMES, *_LIBRARIES))
+_YOUNG_OBJECTS, _NEVER = 2_000, 1_000_000
 
 
 @contextmanager
@@ -31,13 +32,18 @@ def tune_imports() -> Iterator[None]:
 
 
 @contextmanager
-def pause_garbage_collector() -> Iterator[None]:
-    """Pause garbage collection. Imports create many objects, and almost no garbage."""
-    gc.disable()
+def freeze_imported_objects() -> Iterator[None]:
+    """Collect only young objects during the imports, and then exclude the survivors from garbage collection.
+
+    So the collector visits each object once, while that is still in the CPU's cache.
+    """
+    before = gc.get_threshold()
+    gc.set_threshold(_YOUNG_OBJECTS, _NEVER, _NEVER)
     try:
         yield
     finally:
-        gc.enable()
+        gc.freeze()
+        gc.set_threshold(*before)
 
 
 def _import_structlog_without_rich() -> None:

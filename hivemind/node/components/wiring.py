@@ -188,12 +188,17 @@ class NodeComponents:
             FloatingAddressWatcher(core.fsm),
         )
 
-    def list_components(self) -> list[Component]:
-        """Return the components that start before the API, in start order."""
+    def list_first_components(self) -> list[Component]:
+        """Return the components that start before the first lease renewal, in start order."""
         return [
             # Start first: if the previous daemon was killed, its volume leases are about to expire.
             Component("fences", partial(self.containers.fences.run, self.containers.agent), optional=False),
             *self.cluster.list_components(),
+        ]
+
+    def list_components(self) -> list[Component]:
+        """Return the other components that start before the API, in start order."""
+        return [
             *self.network.list_pre_agent_components(),
             # Before the agent, whose tasks would otherwise fail to get the cluster's own images.
             Component("registry", self.images.registry.run),

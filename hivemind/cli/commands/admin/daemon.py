@@ -41,7 +41,7 @@ def daemon(config: Path | None, **flags: Any) -> None:
 
 
 def _run(flags: dict[str, Any], config: Path | None) -> None:
-    with import_tuning.pause_garbage_collector():
+    with import_tuning.freeze_imported_objects():
         read, run_daemon = partial(load, flags, os.environ, config), process.run_daemon
     try:
         run_daemon(read(), read)
