@@ -4,7 +4,8 @@
 
 Each version has three Docker hosts, with the same apps and with a database whose volume has a copy. The daemon of the
 database's host, which does not lead, is killed and started at once. The times are from then until its API lists an
-app, and until the database's fence in the kernel has a new lease. The versions take turns.
+app, and until the database's fence in the kernel has a new lease. The versions take turns. On a busy machine, the
+daemon's CPU time until then varies less.
 """
 
 import argparse
@@ -17,6 +18,7 @@ from pathlib import Path
 from statistics import median
 
 import httpx2
+import psutil
 
 from hivemind.package_import_priority import NAMES
 from runtime.network.nft import netlink
@@ -60,7 +62,7 @@ class Subject:
             return thread.submit(open_socket).result()
 
     def restart(self) -> dict[str, float]:
-        """Return the seconds until each sign of life."""
+        """Return the seconds until each sign of life, elapsed and of CPU."""
         self._site.wait_protected(self._database, self._node.number)
         with ExitStack() as stack:
             fence = self._open_fence()
@@ -88,7 +90,8 @@ class Subject:
                 for name, holds in signs.items():
                     if name not in times_s and holds():
                         times_s[name] = time.perf_counter() - began_s
-                return len(times_s) == len(signs)
+                        times_s[f"CPU until {name}"] = sum(psutil.Process(self._node.pid).cpu_times()[:2])
+                return signs.keys() <= times_s.keys()
 
             wait_until(has_all, WAIT_S, lambda: f"more than {times_s}", poll_s=_POLL_S)
         self._site.wait_all_nodes_ready()
