@@ -128,6 +128,8 @@ def move_volume(lab: DebianLab, target: Machine) -> None:
     if read_replication(first)["writer"] != target.name:
         first.shell(f"hivemind volume move data {target.name}")
         wait_until_protected(first)
+    put = f"curl -fs -m 5 'http://{target.address}:8081/cgi-bin/put?moved'"
+    wait_until(lambda: first.shell(put, check=False) == "stored", 120, "the moved app", poll_s=0.5)
 
 
 def describe_machines(lab: DebianLab) -> list[str]:
