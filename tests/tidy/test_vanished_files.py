@@ -53,8 +53,6 @@ EXCEPTIONS = {
     "hivemind/deploying/manifests.py:read_documents": "applying only some of the manifests would be wrong",
     "hivemind/deploying/folder_upload.py:index_folder": "only the mounted paths themselves must stay",
     "hivemind/dashboard/__init__.py:_read": "files of the program",
-    "hivemind/installation/program.py:_package_files": "files of the program",
-    "hivemind/installation/program.py:_list_interpreter_files": "files of the program",
     "hivemind/installation/unpack.py:_write": "files of the program",
     "hivemind/installation/interpreter.py:download": "it lists a private folder, which nothing else changes",
     "hivemind/installation/interpreter.py:_collect_licences": "it lists a private folder, which nothing else changes",
