@@ -19,6 +19,7 @@ from tests.lab.debian import DebianLab, Machine, why_no_debian
 from tests.support.history import require_commit
 from tests.support.images import BUSYBOX_IMAGE, write_busybox_archive
 from tests.support.interpreters import provide_interpreter
+from tests.support.released import unpack_release
 from tests.support.tls_servers import make_ca, server_context
 from tests.support.waiting import wait_until
 from tests.support.wheels import collect_downloads, format_offline_variables
@@ -176,7 +177,10 @@ def test_a_wheel_and_a_git_url_each_run_a_daemon_that_serves_a_stack(wheels: Pat
     """uv cannot download a Python here, so it gets the private interpreter."""
     require_commit("HEAD")
     repository, python = tmp_path / "repository", provide_interpreter()
-    subprocess.run(["git", "clone", "--quiet", "--bare", "--depth", "1", f"file://{ROOT}", repository], check=True)
+    # uv cannot fetch from a shallow clone, and the whole history is large.
+    unpack_release(repository, "HEAD")
+    commit = "git init -q && git add --force . && git -c user.name=Ann -c user.email=ann@example.com commit -qm Import"
+    subprocess.run(["sh", "-c", commit], cwd=repository, check=True)
     sources = {"wheel": f"{LIBRARIES}/hivemind-{VERSION}-py3-none-any.whl", "git": f"git+file://{repository}"}
     with DebianLab(1, shared=[repository, python]) as lab:
         machine = lab.machine(1)
