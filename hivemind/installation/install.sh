@@ -454,7 +454,9 @@ install_program() {
     fail "another upgrade of this machine is in progress: wait for it to finish, or stop it with --no-rollback"
   fi
   say "Installing the program from $program"
-  mkdir -p "$folder" "${link%/*}"
+  # Every user of the machine runs the command, whatever root's umask is.
+  (umask 022 && mkdir -p "$folder" "${link%/*}")
+  chmod 755 "$folder"
   status=0
   home=$(unpack "$folder" "$program") || status=$?
   if [ "$status" -eq 3 ]; then # NEEDS_PIP of unpack.py
@@ -463,7 +465,7 @@ install_program() {
   elif [ "$status" -ne 0 ]; then
     exit 1
   fi
-  "$home/bin/python" -I -m compileall -q -j 0 "$home" >/dev/null 2>&1 || true
+  (umask 022 && "$home/bin/python" -I -m compileall -q -j 0 "$home") >/dev/null 2>&1 || true
   "$home/bin/hivemind" --version >/dev/null || fail "the new version does not run on this machine"
   # With SELinux, the files have inherited the label of libraries, and systemd starts no program with that label.
   if has restorecon; then quietly restorecon -R "$folder" || warn "the SELinux labels of $folder may be wrong"; fi

@@ -368,6 +368,8 @@ def _format_choice(python: Path, *needed: Path) -> str:
 
 def main() -> None:
     folder, source = sys.argv[1:]
+    # Every user of the machine runs the command.
+    os.umask(0o022)
     token = os.environ.get("HIVEMIND_JOIN_TOKEN", "")
     ca = os.environ.get("HIVEMIND_CA", "")
     try:

@@ -20,7 +20,7 @@ from typing import NamedTuple
 from hivemind.installation.interpreter import NEEDS_PIP
 from hivemind.installation.script import script
 
-_TOOLS = "awk basename cat cp dirname env grep head ln mkdir mv readlink rm sed sort touch tr"
+_TOOLS = "awk basename cat chmod cp dirname env grep head ln mkdir mv readlink rm sed sort touch tr"
 _PYTHON = Path(sys.executable).resolve()
 _COMMON = {"nftables": "1.0.6", "git": "2.39.5", "keepalived": "2.2.7"}
 _APT = _COMMON | {"iptables": "1.8.9-2", "python3-pip": "23.0.1", "ca-certificates": "20230311", "apparmor": "3.0.8"}

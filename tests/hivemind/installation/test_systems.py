@@ -198,6 +198,16 @@ def test_a_machine_without_internet_gets_an_error_and_no_partial_installation(br
     assert not list((tmp_path / FOLDER).iterdir())
 
 
+def test_all_users_can_run_a_program_that_was_installed_under_a_strict_umask(tmp_path):
+    machine = Machine(tmp_path, "Debian 12", ["python3"])
+    folder = tmp_path / FOLDER
+    folder.mkdir(mode=0o700, parents=True)
+    text = script(str(tmp_path / "program.tar"), "10.0.0.1:7946")
+    assert machine.run("--found", text=f"umask 077\n{text}").returncode == 0
+    assert [path for path in (folder, *folder.rglob("*")) if not path.stat().st_mode & stat.S_IROTH] == []
+    assert not (tmp_path / "etc/hivemind/config.yaml").stat().st_mode & stat.S_IROTH
+
+
 def test_selinux_labels_are_restored_before_the_service_starts(tmp_path):
     machine = Machine(tmp_path, "Fedora 43")
     machine.add_program("restorecon", 'echo restorecon "$@" >>"$ROOT/changes"')
