@@ -326,6 +326,9 @@ def to_api_error(error: BaseException) -> ApiError:
             return translation(error)
     error_id = secrets.token_hex(6)
     log.error("internal_error", error_id=error_id, exc_info=error)
+    if isinstance(error, ImportError):
+        # Optional features load on first use, so this is how replaced files show.
+        return InternalError(f"internal error {error_id}; if Hivemind's files have been replaced, restart the daemon")
     return InternalError(f"internal error {error_id}; see the node's log for details")
 
 

@@ -155,3 +155,9 @@ async def test_a_client_disconnect_is_not_an_internal_error(world: Any, monkeypa
     with capture_logs() as logs, trio.CancelScope() as scope:
         await world.app.handle_request(request)
     assert (scope.cancelled_caught, logs) == (True, [])
+
+
+def test_a_failed_import_advises_a_restart_without_its_details() -> None:
+    message = str(to_api_error(ImportError("cannot import name 'private'")))
+    assert "restart the daemon" in message
+    assert "private" not in message
