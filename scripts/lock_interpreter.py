@@ -11,7 +11,7 @@ from hivemind.installation import interpreter
 _SUBDIRS = {"x86_64": "linux-64", "aarch64": "linux-aarch64"}
 _SYSTEM = {"__glibc": "2.28", "__unix": "0"}
 """This glibc is older than every supported system's."""
-_UNUSED = {"_openmp_mutex", "ca-certificates", "libgomp", "python_abi", "tk", "tzdata"}
+_UNUSED = {"_openmp_mutex", "ca-certificates", "libedit", "libgomp", "ncurses", "python_abi", "tk", "tzdata"}
 """The system has the CAs, a library of Hivemind has the time zones, and nothing uses the others."""
 
 
