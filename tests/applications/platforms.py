@@ -194,6 +194,11 @@ class Hivemind(Platform):
             output = self.run("stack", "deploy", kind.name, "--file", str(self.folder / kind.name / "compose.yaml"))
         return dict(re.findall(r"(ADMIN_\w+): (\S+)", output))
 
+    def reboot(self) -> None:
+        super().reboot()
+        # Applications may serve before the API does.
+        self.cluster.wait_ready([host.number for host in self.lab.hosts])
+
     def _shut_down(self, host: Host) -> None:
         assert self.cluster.node(host.number).sigterm() == 0
         host.stop_engine()
