@@ -37,6 +37,7 @@ NOT_CALLED = {
     ),
     "consensus.raft.storage": {"_lock": "opens a node's log"},
     "runtime.volumes.archives.tar_writer": {"_find_data": "`count_hole_bytes` finds none"},
+    "hivemind.cli.commands.admin.daemon": {"_run": "follows `require_linux`"},
     "hivemind.cli.commands.admin.files": {"warn_of_failed_entries": "follows `require_linux`"},
     "hivemind.cli.commands.admin.restore": dict.fromkeys(
         ("_restore_file", "_restore_repository", "_show_stacks"), "follows `require_linux`"
