@@ -4,6 +4,7 @@ The script embeds the install script, so the machine never runs unverified code 
 downloaded from the cluster and authenticated with the join token (`hivemind/installation/unpack.py`).
 """
 
+import ast
 import base64
 import gzip
 import json
@@ -60,16 +61,32 @@ def make_join_script(*, token: str, servers: tuple[str, ...], members: tuple[str
         "@SECONDS@": str(int(within_s)),
         "@SERVERS@": " ".join(map(quote_shell_word, servers)),
         "'@MEMBERS@'": quote_shell_word(",".join(members)),
-        # Strip comments, because EC2 limits user data to 16 KiB.
-        "@INSTALL@": re.sub(r"(?m)^ *# .*\n", "", script()),
+        "@INSTALL@": _read_short_install_script(),
         "@PROGRESS@": _read_progress_script_source(),
     }
     return fill_placeholders(_SCRIPT, values)
 
 
 @cache
+def _read_short_install_script() -> str:
+    """Return the install script without comments and docstrings, because EC2 limits user data to 16 KiB."""
+    unpack = files("hivemind.installation").joinpath("unpack.py").read_text("utf-8")
+    return re.sub(r"(?m)^ *# .*\n", "", script().replace(unpack, _strip_docstrings(unpack)))
+
+
+@cache
 def _read_progress_script_source() -> str:
-    return files(__package__).joinpath("progress.py").read_text()
+    return _strip_docstrings(files(__package__).joinpath("progress.py").read_text("utf-8"))
+
+
+def _strip_docstrings(source: str) -> str:
+    """Replace each docstring with `pass`. `ast.unparse` might write syntax that the machine's Python lacks."""
+    lines = source.splitlines(keepends=True)
+    for node in ast.walk(ast.parse(source)):
+        if isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant):
+            count = len(lines[node.lineno - 1 : node.end_lineno])
+            lines[node.lineno - 1 : node.end_lineno] = [" " * node.col_offset + "pass\n"] + [""] * (count - 1)
+    return "".join(lines)
 
 
 def make_cloud_init_config(content: str) -> str:

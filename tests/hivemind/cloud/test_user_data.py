@@ -1,5 +1,6 @@
 """Tests that cloud-init user data is valid and that its script installs from a reachable node."""
 
+import ast
 import base64
 import gzip
 import subprocess
@@ -30,6 +31,14 @@ def test_user_data_contains_the_script_and_fits_every_providers_limit(tmp_path: 
     script = tmp_path / "script"
     script.write_text(SCRIPT)
     subprocess.run(["sh", "-n", script], check=True)
+
+
+@pytest.mark.parametrize("end", ["END_OF_PYTHON", "END_OF_PROGRESS"])
+def test_the_embedded_python_is_valid_without_its_docstrings(end: str) -> None:
+    source = SCRIPT.partition(f"<<'{end}'\n")[2].partition(f"{end}\n")[0]
+    tree = ast.parse(source, feature_version=(3, 11))
+    assert ast.get_docstring(tree) is None
+    assert ast.unparse(tree.body[-1].test) == "__name__ == '__main__'"
 
 
 @pytest.mark.needs("cloud-init")
