@@ -11,7 +11,7 @@ from tests.support import forked
 ROOT = Path(__file__).parents[3]
 WITHOUT_PEERS = {
     *("catch_up", "learners", "placing", "scheduler", "stack_deploy", "standby", "state_maps", "tenants"),
-    *("time_to_serve", "write_cpu", "write_rate"),
+    *("small_restore", "time_to_serve", "write_cpu", "write_rate"),
     # Other benchmarks start these.
     *("bare_endpoint", "http_load", "member", "timed_daemon"),
 }
