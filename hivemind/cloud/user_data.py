@@ -67,18 +67,17 @@ def make_join_script(*, token: str, servers: tuple[str, ...], members: tuple[str
     return fill_placeholders(_SCRIPT, values)
 
 
-@cache
 def _read_short_install_script() -> str:
     """Return the install script without comments and docstrings, because EC2 limits user data to 16 KiB."""
     unpack = files("hivemind.installation").joinpath("unpack.py").read_text("utf-8")
     return re.sub(r"(?m)^ *# .*\n", "", script().replace(unpack, _strip_docstrings(unpack)))
 
 
-@cache
 def _read_progress_script_source() -> str:
     return _strip_docstrings(files(__package__).joinpath("progress.py").read_text("utf-8"))
 
 
+@cache
 def _strip_docstrings(source: str) -> str:
     """Replace each docstring with `pass`. `ast.unparse` might write syntax that the machine's Python lacks."""
     lines = source.splitlines(keepends=True)
