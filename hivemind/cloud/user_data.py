@@ -79,12 +79,12 @@ def _read_progress_script_source() -> str:
 
 @cache
 def _strip_docstrings(source: str) -> str:
-    """Replace each docstring with `pass`. `ast.unparse` might write syntax that the machine's Python lacks."""
+    """Empty each docstring. `ast.unparse` might write syntax that the machine's Python lacks."""
     lines = source.splitlines(keepends=True)
     for node in ast.walk(ast.parse(source)):
         if isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant):
             count = len(lines[node.lineno - 1 : node.end_lineno])
-            lines[node.lineno - 1 : node.end_lineno] = [" " * node.col_offset + "pass\n"] + [""] * (count - 1)
+            lines[node.lineno - 1 : node.end_lineno] = [" " * node.col_offset + '""\n'] + [""] * (count - 1)
     return "".join(lines)
 
 

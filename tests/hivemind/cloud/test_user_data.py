@@ -37,7 +37,8 @@ def test_user_data_contains_the_script_and_fits_every_providers_limit(tmp_path: 
 def test_the_embedded_python_is_valid_without_its_docstrings(end: str) -> None:
     source = SCRIPT.partition(f"<<'{end}'\n")[2].partition(f"{end}\n")[0]
     tree = ast.parse(source, feature_version=(3, 11))
-    assert ast.get_docstring(tree) is None
+    compile(tree, end, "exec")
+    assert ast.get_docstring(tree) == ""
     assert ast.unparse(tree.body[-1].test) == "__name__ == '__main__'"
 
 
