@@ -57,6 +57,7 @@ EXCEPTIONS = {
     "hivemind/installation/interpreter.py:download": "it lists a private folder, which nothing else changes",
     "hivemind/installation/interpreter.py:_collect_licences": "it lists a private folder, which nothing else changes",
     "hivemind/installation/interpreter.py:_keep_used_files": "it lists a private folder, which nothing else changes",
+    "hivemind/cloud/user_data.py:_strip_docstrings": "it walks a syntax tree",
     "hivemind/manual/site.py:site": "files of the program",
     "hivemind/system/advertise_address.py:_is_physical_interface": (
         "it hands links to itself, and only asks whether they exist"
